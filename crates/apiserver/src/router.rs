@@ -49,7 +49,7 @@ impl Destination {
             Self::Aggregated { info, .. } | Self::ResourceMetrics { info, .. } | Self::Images { info, .. } => {
                 info.attributes(user)
             }
-            Self::Admin(operation) => operation.attributes(user),
+            Self::Admin(operation) => crate::node_client::admin::attributes(*operation, user),
             Self::Monitoring(_) => Attributes::path(user, "get", &head.path),
             Self::NonResource => Attributes::path(user, &head.verb, &head.path),
         }

@@ -1,4 +1,4 @@
-//! What the commands of `mesh` share: the admin socket's protocol and client, text output, and host cleanup.
+//! The output and the signal handling that all commands share, on every operating system.
 //!
 //! A crate that prints must import this one with `#[macro_use] extern crate`, to get the print macros of [`out`].
 
@@ -6,8 +6,6 @@
 #[macro_use]
 pub mod out;
 
-pub mod admin;
-pub mod cleanup;
 pub mod legacy_json;
 pub mod signal;
 pub mod text;

@@ -21,7 +21,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use cli_common::cleanup::mounts;
+use host_fs::cleanup::mounts;
 use ipnet::IpNet;
 pub(crate) use node::{Component, Node};
 use node_base::data_dir::marker::NodeMarker;

@@ -25,7 +25,7 @@ use tokio::time::timeout;
 
 use crate::applications::Applications;
 use node_base::handles::problems::WorkloadStatus;
-pub use trace::{ConnectionTrace, Step, TracePath};
+pub use trace::ConnectionTrace;
 
 /// Timeout for listing each kind from the API.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -3,6 +3,7 @@
 pub mod actor;
 pub mod dataplane;
 pub mod groups;
+pub mod host;
 pub mod problem;
 pub mod routes;
 pub mod verdict;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use api_json::Value;
 use api_views::Node;
-use container_runtime::{ContainerRuntime, HostPart};
+use container_runtime::ContainerRuntime;
+use health_types::host::CHECK_NAMES;
 use kubelet::KubeletContext;
 use kubelet::host_checks::HostChecks;
 use node_base::errors::error_chain;
@@ -14,16 +15,6 @@ use tokio::sync::{OnceCell, watch};
 use tokio::time::timeout;
 
 use super::{PROBE_TIMEOUT, disks};
-
-/// The name of each part's check, in output order. The preflight checks use the same names.
-pub const CHECK_NAMES: [(HostPart, &str); 6] = [
-    (HostPart::Cgroups, "control groups"),
-    (HostPart::Nftables, "packet filter"),
-    (HostPart::Veth, "veth"),
-    (HostPart::Tun, "tun"),
-    (HostPart::Snapshotter, "overlay"),
-    (HostPart::OciRuntime, "runc"),
-];
 
 /// The parts of the kubelet that the health checks read.
 #[derive(Clone)]

@@ -2,6 +2,7 @@
 //! disk space.
 
 pub mod atomic;
+pub mod cleanup;
 pub mod mount_table;
 pub mod reclaim;
 mod remove;

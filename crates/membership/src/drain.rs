@@ -16,10 +16,10 @@ use apiserver::ApiError;
 use apiserver::client::PatchType;
 use filter::{Verdict, classify};
 use futures::stream::{self, StreamExt};
-use serde::{Deserialize, Serialize};
 
 mod filter;
 
+pub use admin_protocol::members::DrainPass as Pass;
 pub use filter::{Options, Reason};
 
 /// Concurrent evictions. Each may wait for its disruption budget.
@@ -40,20 +40,6 @@ pub enum DrainError {
         #[source]
         source: ApiError,
     },
-}
-
-/// The result of one pass. Pods are named `namespace/name`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Pass {
-    /// Pods evicted in this pass.
-    pub evicted: Vec<String>,
-    /// Pods that cannot be evicted yet, with the reason.
-    pub refused: Vec<(String, String)>,
-    /// Pods that must go and still exist, including those in `refused`.
-    pub left: Vec<String>,
-    /// Pods that stay until the node is gone, with the reason.
-    pub skipped: Vec<(String, String)>,
 }
 
 /// Cordons the node and evicts every pod that must go and is not already terminating. Checks all pods before changing

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use admin_protocol::members::{Cordon, MemberState};
 use api::condition;
 use api::kinds::node::NODE;
 use api_client::{Api, ClusterBackend};
@@ -16,7 +17,6 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use membership_core::Role;
 use net_cluster::{Endpoint, Peer};
 use node_base::handles::{LocalApi, Members, Store};
-use serde::{Deserialize, Serialize};
 
 use crate::drain::{self, Options, Pass};
 use crate::ping;
@@ -44,55 +44,6 @@ pub enum UpgradeError {
     /// Draining the node failed.
     #[error(transparent)]
     Drain(#[from] drain::DrainError),
-}
-
-/// The upgrade status of one member.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct MemberState {
-    /// The member's name.
-    pub name: String,
-    /// Its IP address.
-    pub address: String,
-    /// Its role.
-    pub role: Role,
-    /// Whether it is the leader.
-    #[serde(rename = "leads")]
-    pub is_leader: bool,
-    /// Whether it is reachable.
-    #[serde(rename = "heard")]
-    pub is_reachable: bool,
-    /// Its Mesh release, or `None` if it has no Node object and does not report one.
-    pub release: Option<String>,
-    /// Whether its Node is Ready, or `None` if it has no Node object.
-    pub ready: Option<bool>,
-    /// Why its Node is unschedulable, or `None` if it is schedulable. A voter of release 0.4.0 does not report it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cordon: Option<Cordon>,
-}
-
-/// Who cordoned a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Cordon {
-    /// `mesh upgrade --drain`, which must undo it.
-    Upgrade,
-    /// Anyone else.
-    Other,
-}
-
-impl Cordon {
-    fn of(node: &Value) -> Option<Self> {
-        if node["spec"]["unschedulable"] != true {
-            return None;
-        }
-
-        let mut managers = node["metadata"]["managedFields"].as_array().into_iter().flatten();
-        let is_ours = managers.any(|entry| {
-            entry["manager"] == FIELD_MANAGER && !entry["fieldsV1"]["f:spec"]["f:unschedulable"].is_null()
-        });
-        Some(if is_ours { Self::Upgrade } else { Self::Other })
-    }
 }
 
 /// Returns all members, sorted by name.
@@ -149,7 +100,7 @@ async fn member_state(
         is_reachable,
         release,
         ready: node.as_ref().map(|node| condition::holds(node.as_value(), "Ready")),
-        cordon: node.as_ref().and_then(|node| Cordon::of(node.as_value())),
+        cordon: node.as_ref().and_then(|node| cordon_of(node.as_value())),
     })
 }
 
@@ -207,4 +158,15 @@ async fn get_node(client: &Client, name: &str) -> Result<Option<Node>, ApiError>
 fn release(node: &Node) -> String {
     let version = node.status().node_info().kubelet_version();
     version.split_once(MARK).map_or(version, |(_, release)| release).to_owned()
+}
+
+fn cordon_of(node: &Value) -> Option<Cordon> {
+    if node["spec"]["unschedulable"] != true {
+        return None;
+    }
+
+    let mut managers = node["metadata"]["managedFields"].as_array().into_iter().flatten();
+    let is_ours = managers
+        .any(|entry| entry["manager"] == FIELD_MANAGER && !entry["fieldsV1"]["f:spec"]["f:unschedulable"].is_null());
+    Some(if is_ours { Cordon::Upgrade } else { Cordon::Other })
 }

@@ -1,9 +1,8 @@
 //! Serves the requests of CLI commands, and chooses the node to which a command sends them.
 //!
-//! [`cli_common::admin`] defines the requests. They arrive through the admin socket, through the API, or from another
+//! [`admin_protocol`] defines the requests. They arrive through the admin socket, through the API, or from another
 //! member (ADR 147).
 
-mod access;
 pub(crate) mod actor_tree;
 mod addresses;
 mod api_backend;

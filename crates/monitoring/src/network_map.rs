@@ -10,15 +10,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use admin_protocol::ping::{PathKind, PathSummary};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use membership_core::reachability::Barrier;
 use membership_core::{Member, NodeId, Role};
 use net_cluster::Endpoint;
-use net_cluster::router::{Path, Via};
 use node_base::handles::{LocalNode, Members, Store};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
@@ -49,53 +49,6 @@ pub struct Handles {
     pub node: LocalNode,
     pub members: Members,
     pub endpoint: Endpoint,
-}
-
-/// How a path carries its traffic.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum PathKind {
-    /// Over UDP, straight to the member.
-    #[default]
-    Direct,
-    /// Over TCP, straight to the member.
-    Tcp,
-    /// Through a relay.
-    Relay,
-    /// The path has stopped working, and there is no other.
-    Down,
-}
-
-/// A path as users see it. The default is a direct path that has not been measured.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct PathSummary {
-    /// The kind of path.
-    pub via: PathKind,
-    /// The relay's name.
-    pub relay: Option<String>,
-    /// The round-trip time, in microseconds.
-    pub round_trip_micros: Option<u64>,
-    /// Why the path is not direct.
-    pub reason: Option<String>,
-}
-
-impl PathSummary {
-    /// Describes the path from `local` to `peer`. `find` looks up the relay.
-    pub fn of<'a>(local: &Member, peer: &Member, path: &Path, find: impl Fn(NodeId) -> Option<&'a Member>) -> Self {
-        let Some(round_trip) = path.round_trip else { return Self { via: PathKind::Down, ..Self::default() } };
-
-        let (via, relay) = match path.via {
-            Via::Direct(_) => (PathKind::Direct, None),
-            Via::Tcp(_) => (PathKind::Tcp, None),
-            Via::Relay(id) => {
-                (PathKind::Relay, Some(find(id).map_or_else(|| id.to_string(), |relay| relay.name.clone())))
-            }
-        };
-
-        let round_trip_micros = Some(u64::try_from(round_trip.as_micros()).unwrap_or(u64::MAX));
-        Self { via, relay, round_trip_micros, reason: paths::why_not_direct(local, peer, path) }
-    }
 }
 
 type Reports = BTreeMap<NodeId, MemberReport>;
@@ -199,7 +152,7 @@ impl MemberList {
                 continue;
             }
 
-            let summary = PathSummary::of(from, to, &reported.path, |id| self.find(id));
+            let summary = paths::summarize(from, to, &reported.path, |id| self.find(id));
             paths.push(MapPath { from: &from.name, to: &to.name, traffic: reported.traffic, summary });
         }
         Some(paths)
@@ -331,6 +284,7 @@ async fn request_while_reachable(handles: &Handles, member: NodeId) -> Option<Me
 #[cfg(test)]
 mod tests {
     use api_json::{Value, json};
+    use net_cluster::router::{Path, Via};
 
     use super::report::ReportedPath;
     use super::*;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use admin_protocol::ping::{PathKind, PathSummary};
 pub use dataplane::paths::pods;
 use membership_core::reachability::Barrier;
 use membership_core::{Member, NodeId};
@@ -11,6 +12,27 @@ use net_cluster::router::{Path, Via};
 /// Returns the control path to each member that is not dialed plainly and has had recent traffic.
 pub fn control(endpoint: &Endpoint) -> BTreeMap<NodeId, Path> {
     endpoint.router().paths()
+}
+
+/// Describes the path from `local` to `peer`. `find` looks up the relay.
+pub fn summarize<'a>(
+    local: &Member,
+    peer: &Member,
+    path: &Path,
+    find: impl Fn(NodeId) -> Option<&'a Member>,
+) -> PathSummary {
+    let Some(round_trip) = path.round_trip else {
+        return PathSummary { via: PathKind::Down, ..PathSummary::default() };
+    };
+
+    let (via, relay) = match path.via {
+        Via::Direct(_) => (PathKind::Direct, None),
+        Via::Tcp(_) => (PathKind::Tcp, None),
+        Via::Relay(id) => (PathKind::Relay, Some(find(id).map_or_else(|| id.to_string(), |relay| relay.name.clone()))),
+    };
+
+    let round_trip_micros = Some(u64::try_from(round_trip.as_micros()).unwrap_or(u64::MAX));
+    PathSummary { via, relay, round_trip_micros, reason: why_not_direct(local, peer, path) }
 }
 
 /// Explains why the path from `local` to `peer` is relayed or uses TCP. Returns `None` for a direct path.

@@ -19,7 +19,6 @@ use auth::User;
 use membership_core::member;
 use net_cluster::seal::SealKey;
 use node_base::handles::{ClusterKey, LocalApi, LocalNode, Members, Store, WriteRejected};
-use serde::{Deserialize, Serialize};
 use store::View;
 use supervisor::{Error, Mailbox, Respond};
 use tokio::task::spawn_blocking;
@@ -29,6 +28,7 @@ use volume_data::key::RecoveryKey;
 pub use self::files::remove_files;
 pub use self::files::{FILE, preserve_file};
 use self::plan::{KeyError, Keyring, Order, Voter};
+pub use admin_protocol::responses::Generations;
 use node_base::secrets::Secrets;
 
 /// Attempts to update the records. Each of the other four voters can get ahead of this one twice.
@@ -36,16 +36,6 @@ const MAX_ATTEMPTS: usize = 10;
 
 /// Time limit of a request to [`RecoveryKeys`]. It allows for `MAX_ATTEMPTS` slow writes.
 pub const DEADLINE: Duration = Duration::from_secs(300);
-
-/// The generations of a cluster's keys.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Generations {
-    /// The generation that new backups use.
-    pub current: u32,
-    /// The generations whose key must be imported before their backups can be read.
-    pub lost: Vec<u32>,
-}
 
 /// Returns whether the cluster has a recovery key.
 pub fn exists(view: &View) -> bool {

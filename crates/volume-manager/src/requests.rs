@@ -6,9 +6,9 @@ mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use admin_protocol::volumes::Selector;
 use membership_core::{NodeId, Role, member};
 use node_base::handles::WriteRejected;
-use serde::{Deserialize, Serialize};
 use store::{Freshness, Storage, View};
 use supervisor::Error;
 use volume_core::{Acceptance, Action, Changes, STATE};
@@ -33,22 +33,6 @@ enum RequestError {
     NoUnclaimedData { node: String, path: String },
     #[error("the volume was deleted")]
     Deleted,
-}
-
-/// Selects volumes.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Selector {
-    /// All volumes, including deleted ones that have backups.
-    All,
-    /// The cluster's state.
-    Cluster,
-    /// The volumes on this node.
-    Node(String),
-    /// A namespace, and the name of a claim in it or of a PersistentVolume.
-    Claim(String, String),
-    /// PersistentVolumes by name.
-    Names(Vec<String>),
 }
 
 /// Applies an action, and returns the state of the volumes that it selected or affected.

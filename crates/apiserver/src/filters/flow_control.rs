@@ -37,7 +37,7 @@ pub(super) async fn acquire(
         }
         Destination::ResourceMetrics { info, format: Some(_) } => (info.attributes(user), true),
         Destination::Images { info, .. } => (info.attributes(user), info.verb == "list"),
-        Destination::Admin(operation) => (operation.attributes(user), false),
+        Destination::Admin(operation) => (crate::node_client::admin::attributes(*operation, user), false),
         Destination::NonResource | Destination::Monitoring(_) => (Attributes::path(user, "get", &head.path), true),
         // The handler responds with 405 or 406 and does no work.
         _ => return Ok(seats),

@@ -5,11 +5,11 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use admin_protocol::ping::PingResult;
+use admin_protocol::status::Status;
+use admin_protocol::{Image, Request};
 use anyhow::{Context, Result, bail};
 use chaos_checker::Machine;
-use cli_common::admin::ping::PingResult;
-use cli_common::admin::status::Status;
-use cli_common::admin::{Image, Request, client};
 use net_cluster::router::Via;
 use nix::sys::signal::Signal;
 use serde::de::DeserializeOwned;
@@ -125,8 +125,9 @@ impl Target {
     /// Imports an image archive of the host into a node.
     pub(super) async fn import_image(&self, node: &str, archive: &Path) -> Result<Vec<Image>> {
         let data_dir = self.machine(node)?.data_dir;
-        let import =
-            async |path| client::call_with_timeout(&data_dir, &Request::ImportImages { path }, IMPORT_TIMEOUT).await;
+        let import = async |path| {
+            admin_socket::call_with_timeout(&data_dir, &Request::ImportImages { path }, IMPORT_TIMEOUT).await
+        };
         if matches!(self, Self::Dev(_)) {
             return import(archive.to_owned()).await;
         }
@@ -278,12 +279,12 @@ impl Target {
 
     pub(super) async fn call<T: DeserializeOwned>(&self, node: &str, request: &Request) -> Result<T> {
         let data_dir = self.machine(node)?.data_dir;
-        client::call_with_timeout(&data_dir, request, STATUS_TIMEOUT).await
+        admin_socket::call_with_timeout(&data_dir, request, STATUS_TIMEOUT).await
     }
 }
 
 fn degraded_reason(status: &Status) -> Option<String> {
-    use cli_common::admin::status::DataplaneStatus::{Down, Up};
+    use admin_protocol::status::DataplaneStatus::{Down, Up};
 
     let unreachable: Vec<_> =
         status.members.iter().filter(|member| !member.reachable).map(|member| member.name.as_str()).collect();

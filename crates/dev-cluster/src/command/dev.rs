@@ -7,10 +7,10 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
+use admin_protocol::Request;
+use admin_protocol::status::Status;
 use anyhow::{Context, Result, anyhow, ensure};
 use api_json::{Value, json};
-use cli_common::admin::status::Status;
-use cli_common::admin::{Request, client};
 use cli_common::text::{Output, table};
 use tokio::time::sleep;
 
@@ -160,7 +160,7 @@ async fn join_line(sandbox: &Sandbox, first: Node<'_>) -> Result<String> {
     let mut last_error = anyhow!("{} has no members", sandbox.name);
     // The first node may not reach a voter yet.
     for node in sandbox.nodes().filter(Node::is_member) {
-        match client::call(&node.data_dir(), &request).await {
+        match admin_socket::call(&node.data_dir(), &request).await {
             Ok(line) => return Ok(line),
             Err(error) => last_error = error,
         }
@@ -172,7 +172,7 @@ async fn wait_until_ready(node: Node<'_>) -> Result<Status> {
     let request = Request::Status { wait_seconds: Some(READY_TIMEOUT.as_secs()) };
     let data_dir = node.data_dir();
     let status: Result<Status> = tokio::select! {
-        status = client::call_when_running(&data_dir, &request, READY_TIMEOUT) => status,
+        status = admin_socket::call_when_running(&data_dir, &request, READY_TIMEOUT) => status,
         error = wait_for_exit(node) => return Err(error),
     };
 
@@ -265,7 +265,7 @@ fn process_ids(node: Node<'_>) -> Result<Value> {
 
 async fn state_of(node: Node<'_>) -> String {
     let request = Request::Status { wait_seconds: None };
-    match client::call_with_timeout::<Status>(&node.data_dir(), &request, STATUS_TIMEOUT).await {
+    match admin_socket::call_with_timeout::<Status>(&node.data_dir(), &request, STATUS_TIMEOUT).await {
         Ok(Status { why_not_ready: Some(why), .. }) => format!("not ready: {why}"),
         Ok(_) => "ready".into(),
         Err(_) if node.process(Component::Mesh).is_ok_and(|pid| pid.is_some()) => "not responding".into(),
@@ -291,7 +291,7 @@ async fn kubeconfig(sandbox: &Sandbox, node: Option<&str>) -> Result<String> {
                 break;
             }
 
-            match client::call::<String>(&issuer.data_dir(), &Request::Kubeconfig { server }).await {
+            match admin_socket::call::<String>(&issuer.data_dir(), &Request::Kubeconfig { server }).await {
                 // The serving certificate does not list the address at which the host reaches a node behind a router.
                 Ok(text) if node.site().is_some() => {
                     return Ok(text.replace("    server: ", "    tls-server-name: kubernetes\n    server: "));

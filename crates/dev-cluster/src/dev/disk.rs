@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
-use cli_common::cleanup::mounts;
+use host_fs::cleanup::mounts;
 use nix::sys::stat::{major, minor};
 
 /// The image is sparse, so it uses only the space that the node has written.
@@ -110,7 +110,7 @@ impl Disk {
     /// Unmounts what the node has mounted on the disk.
     pub(super) fn unmount_nested(&self) -> Result<()> {
         let all = mounts::below(&self.mount_point)?;
-        all.iter().rev().filter(|path| **path != self.mount_point).try_for_each(|path| mounts::unmount(path))
+        all.iter().rev().filter(|path| **path != self.mount_point).try_for_each(|path| Ok(mounts::unmount(path)?))
     }
 
     fn next_image(&self) -> PathBuf {

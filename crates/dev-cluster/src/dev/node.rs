@@ -11,7 +11,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use cli_common::cleanup::{cgroups, mounts};
+use host_fs::cleanup::{cgroups, mounts};
 use nix::sys::signal::Signal;
 use node_base::data_dir::state::MachineState;
 use serde::{Deserialize, Serialize};

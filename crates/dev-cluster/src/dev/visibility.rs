@@ -46,7 +46,7 @@ impl Node<'_> {
         }
 
         let sockets =
-            [self.socket(), self.state_dir().join(DATAPLANE_SOCKET), self.data_dir().join(cli_common::admin::SOCKET)];
+            [self.socket(), self.state_dir().join(DATAPLANE_SOCKET), self.data_dir().join(admin_socket::SOCKET)];
         let Some(pid) = sockets.iter().find_map(|socket| listener(socket)) else { return Ok(()) };
 
         // The kernel reports 0 for a process in another PID namespace.

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+pub use admin_protocol::trace::ConnectionTrace;
+pub(super) use admin_protocol::trace::{PodEndpoint, Step, TracePath};
 use membership_core::{Member, NodeId};
 use net_pod::pod::overlay_address;
 use net_pod::services::frontend::{Verdict, to_proxy, verdicts};
@@ -11,9 +13,6 @@ use net_pod::services::{self, Forwards, Frontend, ObjectKey, Service, Slice, Top
 use network_policy::{
     ClusterPolicy, ConnectionPeer, Direction, Pod, Policy, PolicyVerdict, Protocol, evaluate_connection,
 };
-use serde::{Deserialize, Serialize};
-
-use crate::applications;
 
 /// The cluster state that a trace is computed from.
 #[derive(Debug, Default)]
@@ -37,66 +36,6 @@ pub(super) struct TraceInputs {
     /// The node that runs the trace. `paths` says which peers it reaches.
     pub(super) local_node: NodeId,
     pub(super) paths: BTreeMap<NodeId, bool>,
-}
-
-/// The result of tracing a connection.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ConnectionTrace {
-    /// The source pod.
-    pub from: String,
-    /// The destination and protocol.
-    pub to: String,
-    /// Whether every path reaches its destination.
-    pub reached: bool,
-    /// The possible paths, one per endpoint of a Service.
-    #[serde(rename = "ways")]
-    pub paths: Vec<TracePath>,
-    /// The workloads behind the destination that are down or degraded.
-    #[serde(default)]
-    pub applications: Vec<applications::Verdict>,
-}
-
-/// One path of a connection.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct TracePath {
-    /// The destination after Service address translation.
-    #[serde(rename = "end")]
-    pub destination: String,
-    /// Whether the connection reaches the destination.
-    pub reached: bool,
-    /// The steps on the path. The last one may drop the packet.
-    pub steps: Vec<Step>,
-    /// The pod at the end, if there is one.
-    #[serde(skip)]
-    pub(super) endpoint: Option<PodEndpoint>,
-}
-
-/// A port of a pod, and the node that can read its sockets.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct PodEndpoint {
-    pub(super) pod: ObjectKey,
-    pub(super) node: NodeId,
-    pub(super) address: SocketAddr,
-}
-
-/// One step on a packet's path.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Step {
-    /// Name of the step.
-    pub at: String,
-    /// Whether the packet passes.
-    pub passes: bool,
-    /// The reason.
-    pub why: String,
-}
-
-impl Step {
-    pub(super) fn new(at: &str, passes: bool, why: impl Into<String>) -> Self {
-        Self { at: at.to_owned(), passes, why: why.into() }
-    }
 }
 
 /// Why a connection cannot be traced.
@@ -432,7 +371,7 @@ fn trace_path(
         None => endpoint.to_string(),
     };
     let endpoint = server.and_then(|server| {
-        Some(PodEndpoint { pod: server.key.clone(), node: inputs.node_of(server.pod)?.id, address: endpoint })
+        Some(PodEndpoint { pod: server.key.to_string(), node: inputs.node_of(server.pod)?.id, address: endpoint })
     });
     TracePath { destination, reached: dropped_at.is_none(), steps, endpoint }
 }

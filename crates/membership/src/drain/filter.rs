@@ -1,19 +1,9 @@
 //! Decides which pods a drain evicts, by the rules of `kubectl drain`.
 
+pub use admin_protocol::members::DrainOptions as Options;
 use api::kinds::pod::{MIRROR, is_terminal};
 use api::meta;
 use api_views::Pod;
-use serde::{Deserialize, Serialize};
-
-/// The losses that a drain may cause.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Options {
-    /// Evict pods that no controller will recreate.
-    pub force: bool,
-    /// Evict pods with emptyDir volumes, losing their data.
-    pub delete_emptydir_data: bool,
-}
 
 /// What a drain does with a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,23 +4,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use actors::Node;
+use admin_protocol::status::ActorTree;
 use anyhow::{Context, Result, bail};
 use net_pod::dataplane::{DataplaneCommand, Report};
-use serde::{Deserialize, Serialize};
 use supervisor::Observation;
 
 /// A stuck data plane must not hide the actors of the control process.
 const DATAPLANE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The actors of one node.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(crate) struct ActorTree {
-    pub(crate) control: Vec<Observation>,
-    /// Empty if the node runs no pods, or with `dataplane_error`.
-    pub(crate) dataplane: Vec<Observation>,
-    pub(crate) dataplane_error: Option<String>,
-}
 
 pub(super) async fn of(node: &Node) -> ActorTree {
     let mut tree = ActorTree { control: node.observe().await, ..ActorTree::default() };

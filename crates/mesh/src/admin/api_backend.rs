@@ -3,16 +3,16 @@
 use std::sync::{Arc, Weak};
 
 use actors::Node;
+use admin_protocol::Request;
 use apiserver::node_client::admin::{AdminBackend, AdminCall, AdminReply};
-use cli_common::admin::Request;
 use futures::future::BoxFuture;
 use net_cluster::Channel;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::debug;
 
-use super::access::Access;
 use super::caller::Caller;
 use super::{COMMANDS_MAX, REQUEST_BYTES_MAX, dispatch};
+use admin_protocol::access::Access;
 
 /// How much of a backup is buffered for the connection, in bytes.
 const STREAM_BUFFER_BYTES: usize = 256 << 10;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actors::Node;
+use admin_protocol::status::{ApiFailure, ApiProbes};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -18,7 +19,6 @@ use http_client::{Client, Route, Trust};
 use membership_core::{Member, Role};
 use node_base::handles::problems::Problem;
 use node_base::secrets::Secrets;
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::addresses::AddressView;
@@ -36,43 +36,6 @@ const RESPONSE_MAX: usize = 4 << 10;
 
 /// The source under which failed probes are kept as problems.
 const SOURCE: &str = "api probes";
-
-/// The results of one round.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct ApiProbes {
-    /// How many members served the read.
-    pub(crate) serving: usize,
-    /// How many members responded with 401, because anonymous access to `/readyz` is off. Their address and certificate
-    /// are right, but the probe says nothing about their quorum.
-    #[serde(default)]
-    pub(crate) unauthorized: usize,
-    /// The members that did not serve the read, by name.
-    pub(crate) failing: Vec<ApiFailure>,
-    /// How many probes did not finish before the round's deadline.
-    pub(crate) unfinished: usize,
-}
-
-/// A member that does not serve the API.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct ApiFailure {
-    /// The member's name.
-    pub(crate) name: String,
-    /// The address and the error.
-    pub(crate) error: String,
-}
-
-impl ApiFailure {
-    fn to_problem(&self, prober: &str) -> Problem {
-        let Self { name, error } = self;
-        let fix = format!(
-            "open the API's TCP port on {name} and the voters, and run `mesh check` on {name} (until then, use another \
-             node's context in the kubeconfig)"
-        );
-        Problem::fail("api", format!("API requests from {prober} are failing: {name} ({error})"), fix).on(name)
-    }
-}
 
 /// Probes this node and, unless `only_here`, every reachable member. Returns within `limit`.
 pub(crate) async fn probe_members(node: &Node, only_here: bool, limit: Duration) -> ApiProbes {
@@ -131,7 +94,7 @@ async fn probe_selected(node: &Node, is_selected: impl Fn(&str) -> bool, limit: 
     let mut problems = node.problems.of(SOURCE);
     // The problems of members that were not probed this time stay.
     problems.retain(|problem| !is_selected(&problem.node));
-    problems.extend(results.failing.iter().map(|failure| failure.to_problem(&node.local.name)));
+    problems.extend(results.failing.iter().map(|failure| to_problem(failure, &node.local.name)));
     problems.sort_by(|left, right| left.node.cmp(&right.node));
     node.problems.set(SOURCE, problems);
 
@@ -198,6 +161,15 @@ async fn get_readyz(client: &Client, address: &str) -> Result<StatusCode> {
     ensure!(!lacks_quorum, "its API server cannot confirm a read with a quorum");
     ensure!(status.is_success() || status == StatusCode::UNAUTHORIZED, "/readyz returned {status}");
     Ok(status)
+}
+
+fn to_problem(failure: &ApiFailure, prober: &str) -> Problem {
+    let ApiFailure { name, error } = failure;
+    let fix = format!(
+        "open the API's TCP port on {name} and the voters, and run `mesh check` on {name} (until then, use another \
+         node's context in the kubeconfig)"
+    );
+    Problem::fail("api", format!("API requests from {prober} are failing: {name} ({error})"), fix).on(name)
 }
 
 #[cfg(test)]

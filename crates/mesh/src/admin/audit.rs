@@ -5,9 +5,9 @@
 
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
+use admin_protocol::{IssuedAction, KeyRequest, Request};
 use api_json::Value;
 use apiserver::AuditAction;
-use cli_common::admin::{IssuedAction, KeyRequest, Request};
 use net_cluster::{Token, TokenId};
 use volume_core::Action;
 use volume_manager::requests::Selector;

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::info;
 
-use crate::command::backup::BackupInfo;
+use admin_protocol::responses::BackupInfo;
 
 /// Number of buffered chunks: one is encoded while another is sent. A slow disk or pipe applies backpressure to the
 /// encoder.

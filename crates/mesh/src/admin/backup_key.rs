@@ -1,9 +1,9 @@
 //! The server side of the options of `mesh backup key`.
 
 use actors::Node;
+use admin_protocol::KeyRequest;
 use anyhow::{Result, anyhow};
 use api_json::{Value, json};
-use cli_common::admin::KeyRequest;
 use pki::recovery_key;
 
 pub(super) async fn handle(node: &Node, request: KeyRequest) -> Result<Value> {

@@ -3,24 +3,24 @@
 use std::time::Duration;
 
 use actors::Node;
+use admin_protocol::members::{DiskContents, RemovedMember};
+use admin_protocol::{AdminResponse, Down, NodeInfo, Request};
 use anyhow::{Result, anyhow};
 use api_json::{Value, json};
-use cli_common::admin::{AdminResponse, Down, NodeInfo, Request};
 use cluster_backup::backup::Backup;
 use membership::upgrade;
 use net_cluster::Channel;
 use node_base::handles::problems::WorkloadStatus;
 use node_base::secrets::KubeconfigUser;
 
-use super::access::{Access, Effect};
 use super::caller::Caller;
 use super::leave::{Departure, leave};
 use super::secrets::voter_secrets;
 use super::{
     audit, backup, credentials, images, issuance, paths, ping, pod_ranges, raft, revocation, status, tokens, volumes,
 };
-use crate::command::remove::RemovedMember;
 use crate::telemetry::chain;
+use admin_protocol::access::{Access, Effect};
 
 /// The longest wait for a ping's reply that a client can request. The wait occupies a thread.
 const PING_TIMEOUT_MAX: Duration = Duration::from_secs(10);
@@ -125,7 +125,7 @@ async fn handle(node: &Node, request: Request, caller: &Caller, archive: &mut Op
         Request::Remove { node: member, force } => {
             voter_secrets(node).await?;
             let removed = node.remover().remove(&member, force).await?;
-            Ok(api_json::to_value(RemovedMember::of(&removed))?)
+            Ok(api_json::to_value(describe_removed(&removed))?)
         }
         Request::Leave => leave(node, false).await,
         Request::LeaveDeletingVolumes => leave(node, true).await,
@@ -183,5 +183,13 @@ async fn handle(node: &Node, request: Request, caller: &Caller, archive: &mut Op
             Ok(api_json::to_value(raft::move_leader(node, member.as_deref()).await?)?)
         }
         Request::Snapshot => Ok(api_json::to_value(raft::snapshot(node).await?)?),
+    }
+}
+
+fn describe_removed(member: &membership_core::Member) -> RemovedMember {
+    RemovedMember {
+        name: member.name.clone(),
+        id: member.id.to_string(),
+        holds: DiskContents::of(member.role, member.voter),
     }
 }

@@ -7,10 +7,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use actors::Node;
+use admin_protocol::{AdminResponse, Request};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use apiserver::AuditAction;
 use auth::User;
-use cli_common::admin::{AdminResponse, Request};
 use http::StatusCode;
 use membership::removal::RemoveError;
 use membership_core::VoterPreference;
@@ -22,10 +22,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::access::Access;
 use super::caller::Caller;
 use super::dispatch::{self, Reply};
 use super::{COMMANDS_MAX, REQUEST_BYTES_MAX, REQUEST_TIMEOUT, backup};
+use admin_protocol::access::Access;
 
 /// How long one voter may take to accept a command. Five voters must fit into the CLI's minute.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use actors::Node;
+use admin_protocol::Image;
 use anyhow::{Result, anyhow, bail};
 use api_json::Value;
-use cli_common::admin::Image;
 use container_runtime::ContainerRuntime;
 
 /// Imports the images in an archive and returns them.
@@ -34,11 +34,15 @@ pub(super) async fn remove(node: &Node, reference: &str) -> Result<Value> {
 }
 
 fn to_json(images: Vec<container_runtime::Image>) -> Result<Value> {
-    let images: Vec<Image> = images.into_iter().map(Image::from).collect();
+    let images: Vec<Image> = images.into_iter().map(describe).collect();
     Ok(api_json::to_value(images)?)
 }
 
 fn container_runtime(node: &Node) -> Result<&dyn ContainerRuntime> {
     let missing = || anyhow!("node {} has no images because it was started with --no-pods", node.local.name);
     node.runtime.as_deref().ok_or_else(missing)
+}
+
+fn describe(image: container_runtime::Image) -> Image {
+    Image { reference: image.reference, digest: image.digest, size_bytes: image.size }
 }

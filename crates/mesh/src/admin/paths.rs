@@ -30,7 +30,7 @@ pub(super) fn summarize(
     let (Some(own), Some(view)) = (find(own), AddressView::of(own, members)) else { return BTreeMap::new() };
 
     let summary = |peer: &Member| match entries.get(&peer.id) {
-        Some(path) => Some(PathSummary::of(own, peer, path, find)),
+        Some(path) => Some(paths::summarize(own, peer, path, find)),
         None => view.dials_plainly(peer).then(PathSummary::default),
     };
     members.iter().filter(|peer| peer.id != own.id).filter_map(|peer| Some((peer.id, summary(peer)?))).collect()

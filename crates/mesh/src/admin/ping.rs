@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actors::Node;
+use admin_protocol::ping::{PingPath, PingResult};
 use anyhow::{Result, anyhow, bail};
-use cli_common::admin::ping::{PingPath, PingResult};
 use membership::ping;
 use membership_core::{Member, NodeId};
-use monitoring::network_map::PathSummary;
 use monitoring::paths;
 use net_cluster::router::Path;
 use net_pod::pod::overlay_address;
@@ -28,7 +27,7 @@ pub(crate) async fn ping(node: &Node, name: &str, limit: Duration) -> Result<Pin
     // The pings have created the entries, if the member needs any.
     let describe = |mut entries: BTreeMap<NodeId, Path>| {
         let path = entries.remove(&member.id)?;
-        Some(PingPath { summary: PathSummary::of(own, member, &path, find), path })
+        Some(PingPath { summary: paths::summarize(own, member, &path, find), path })
     };
     let pods = tokio::time::timeout(limit, paths::pods(&node.local.config)).await.unwrap_or_default();
     Ok(PingResult {
@@ -82,7 +81,7 @@ pub(crate) async fn ping_member(node: &Node, member: &Member, limit: Duration) -
     }
 }
 
-/// Converts a duration for [`RoundTrip`](cli_common::admin::ping::RoundTrip).
+/// Converts a duration for [`RoundTrip`](admin_protocol::ping::RoundTrip).
 pub(super) fn micros(period: Duration) -> u64 {
     u64::try_from(period.as_micros()).unwrap_or(u64::MAX)
 }

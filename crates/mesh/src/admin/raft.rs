@@ -2,11 +2,10 @@
 
 use actors::MembershipError;
 use actors::Node;
+use admin_protocol::members::LeaderTransfer;
+use admin_protocol::responses::SnapshotInfo;
 use anyhow::{Context as _, Result, bail};
 use membership_core::NodeId;
-
-use crate::command::leader::LeaderTransfer;
-use crate::command::snapshot::SnapshotInfo;
 
 /// Transfers leadership to the voter with this name or ID, or to the most up-to-date voter.
 pub(crate) async fn move_leader(node: &Node, member: Option<&str>) -> Result<LeaderTransfer> {

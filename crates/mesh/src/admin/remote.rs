@@ -4,11 +4,12 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use admin_protocol::RESPONSE_TIMEOUT;
+use admin_protocol::Request;
+use admin_socket::decode;
 use anyhow::{Context, Result, anyhow, ensure};
 use api_json::Value;
 use bytes::Bytes;
-use cli_common::admin::Request;
-use cli_common::admin::client::{RESPONSE_TIMEOUT, decode};
 use futures::TryStreamExt;
 use http::{Method, StatusCode};
 use http_body_util::{BodyExt, Full};
@@ -18,7 +19,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 use tokio_util::io::StreamReader;
 
-use super::access::{Access, Effect};
+use admin_protocol::access::{Access, Effect};
 
 /// Maximum size of a response, as on the socket.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;

@@ -1,63 +1,21 @@
 //! The server side of `mesh revoke`.
 
 use actors::Node;
+use admin_protocol::IssuedAction;
+use admin_protocol::responses::{IssuedCredential, RevocationReport};
 use anyhow::{Result, anyhow, bail};
 use api_json::{Value, json};
 use apiserver::credentials::issued::{self, Credential, CredentialKind};
 use auth::certificate::Certificate;
-use cli_common::admin::IssuedAction;
 use node_base::audit::LOCAL_USER_PREFIX;
 use node_base::handles::unix_now;
 use pki::revocation;
-use serde::{Deserialize, Serialize};
 use store::View;
 
 use super::secrets::{view_and_secrets, voter_secrets};
 
 /// How often to search for credentials that were issued while their issuer was being revoked.
 const ROUNDS_MAX: usize = 16;
-
-/// The outcome of a revocation.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Report {
-    pub(crate) user: String,
-    /// The credentials that were issued directly or indirectly, and that the revocation itself left valid.
-    pub(crate) issued: Vec<IssuedCredential>,
-    pub(crate) warnings: Vec<String>,
-    /// Whether the revocation matched nothing that the cluster knows, which often means a mistyped name or a wrong file.
-    #[serde(default, rename = "isUnknownUser")]
-    pub(crate) is_unknown: bool,
-}
-
-/// One entry of [`Report::issued`].
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct IssuedCredential {
-    pub(crate) kind: String,
-    pub(crate) id: String,
-    pub(crate) user: String,
-    pub(crate) issued_by: String,
-    /// In Unix seconds.
-    pub(crate) expires: i64,
-}
-
-impl From<Credential> for IssuedCredential {
-    fn from(credential: Credential) -> Self {
-        let kind = match credential.kind {
-            CredentialKind::Certificate => "certificate",
-            CredentialKind::JoinToken => "join-token",
-            CredentialKind::Session(_) => "session",
-        };
-        Self {
-            kind: kind.into(),
-            id: credential.hashes.into_iter().next().unwrap_or(credential.id),
-            user: credential.user,
-            issued_by: credential.issuer.user,
-            expires: credential.expires,
-        }
-    }
-}
 
 /// Selects credentials from all records.
 type Selector<'a> = dyn Fn(&[Credential]) -> Vec<&Credential> + Sync + 'a;
@@ -123,7 +81,12 @@ fn has_other_credentials(all: &[Credential], user: &str, action: Option<IssuedAc
 }
 
 /// Lists or revokes what was issued, and handles the credentials of older releases.
-async fn follow_up(node: &Node, user: &str, select: &Selector<'_>, action: Option<IssuedAction>) -> Result<Report> {
+async fn follow_up(
+    node: &Node,
+    user: &str,
+    select: &Selector<'_>,
+    action: Option<IssuedAction>,
+) -> Result<RevocationReport> {
     let issued = match action {
         Some(IssuedAction::Revoke) => revoke_all(node, select).await?,
         Some(IssuedAction::List) | None => still_valid(node, select).await?,
@@ -139,7 +102,12 @@ async fn follow_up(node: &Node, user: &str, select: &Selector<'_>, action: Optio
         }
     }
 
-    Ok(Report { user: user.into(), issued: issued.into_iter().map(Into::into).collect(), warnings, is_unknown: false })
+    Ok(RevocationReport {
+        user: user.into(),
+        issued: issued.into_iter().map(describe).collect(),
+        warnings,
+        is_unknown: false,
+    })
 }
 
 /// Revokes the selected credentials until none is valid, and returns them.
@@ -165,4 +133,19 @@ async fn still_valid(node: &Node, select: &Selector<'_>) -> Result<Vec<Credentia
 
     let all = issued::all(&view);
     Ok(select(&all).into_iter().filter(|credential| credential.is_valid(&view, &trusted, now)).cloned().collect())
+}
+
+fn describe(credential: Credential) -> IssuedCredential {
+    let kind = match credential.kind {
+        CredentialKind::Certificate => "certificate",
+        CredentialKind::JoinToken => "join-token",
+        CredentialKind::Session(_) => "session",
+    };
+    IssuedCredential {
+        kind: kind.into(),
+        id: credential.hashes.into_iter().next().unwrap_or(credential.id),
+        user: credential.user,
+        issued_by: credential.issuer.user,
+        expires: credential.expires,
+    }
 }

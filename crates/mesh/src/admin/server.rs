@@ -7,16 +7,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 use actors::Node;
+use admin_protocol::Request;
 use anyhow::{Context as _, Result};
-use cli_common::admin::Request;
 use net_cluster::Channel;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::access::Access;
 use super::caller::Caller;
 use super::{REQUEST_BYTES_MAX, REQUEST_TIMEOUT, api_backend, audit, dispatch, forward};
+use admin_protocol::access::Access;
 
 /// Why the node is shutting down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

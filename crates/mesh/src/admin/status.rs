@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use actors::Node;
+use admin_protocol::status::ApiProbes;
+use admin_protocol::status::{DataplaneStatus, MemberStatus, Status};
 use anyhow::{Result, anyhow};
-use cli_common::admin::status::{DataplaneStatus, MemberStatus, Status};
 use health::readiness::why_not_ready;
 use membership_core::{Member, features, member, sites};
 use net_pod::dataplane::{DataplaneCommand, Report};
 use supervisor::Observation;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::api_probe::{ApiProbes, probe_members};
+use super::api_probe::probe_members;
 use super::{paths, ping};
 use crate::telemetry::chain;
 

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use admin_protocol::{NodeInfo, Request};
 use anyhow::{Context, Result, bail};
-use cli_common::admin::{NodeInfo, Request, client};
 use cli_common::text::printable;
 use kubeconfig_client::Server;
 use net_cluster::Channel;
@@ -34,7 +34,7 @@ enum LocalNode {
 
 impl LocalNode {
     async fn find(data_dir: &Path) -> Self {
-        match client::running(data_dir).await {
+        match admin_socket::running(data_dir).await {
             Ok(false) if waiting::reason(data_dir).is_some() => Self::Present,
             Ok(false) if !MachineState::read(data_dir).is_ok_and(|state| state.has_node()) => Self::Absent,
             Ok(_) => Self::Present,
@@ -102,14 +102,14 @@ impl Target {
 
     /// Sends a request and returns its response.
     pub(crate) async fn call<T: DeserializeOwned>(&self, request: &Request) -> Result<T> {
-        self.call_with_timeout(request, client::RESPONSE_TIMEOUT).await
+        self.call_with_timeout(request, admin_protocol::RESPONSE_TIMEOUT).await
     }
 
     /// Like [`Self::call`], with `limit` as the timeout.
     pub(crate) async fn call_with_timeout<T: DeserializeOwned>(&self, request: &Request, limit: Duration) -> Result<T> {
         // The transports are compiled once, and not for each type of response.
         let response = match self {
-            Self::Local(data_dir) => client::call_with_timeout(data_dir, request, limit).await?,
+            Self::Local(data_dir) => admin_socket::call_with_timeout(data_dir, request, limit).await?,
             Self::Remote(remote) => Box::pin(remote.call(request, limit)).await?,
         };
         Ok(api_json::from_value(response)?)
@@ -118,7 +118,7 @@ impl Target {
     /// Like [`Self::call`], but also returns the channel, for frames that follow the response.
     pub(crate) async fn stream<T: DeserializeOwned>(&self, request: &Request) -> Result<(T, Channel)> {
         match self {
-            Self::Local(data_dir) => client::stream(data_dir, request).await,
+            Self::Local(data_dir) => admin_socket::stream(data_dir, request).await,
             Self::Remote(remote) => remote.stream(request).await,
         }
     }

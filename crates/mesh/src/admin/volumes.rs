@@ -1,9 +1,9 @@
 //! The server side of the commands about volumes and scheduled backups.
 
 use actors::Node;
+use admin_protocol::{ReportedAdoption, path_digest};
 use anyhow::{Context, Result, anyhow, ensure};
 use api_json::Value;
-use cli_common::admin::{ReportedAdoption, path_digest};
 use membership::drain::Options;
 use pki::recovery_key;
 use volume::erase::Disposal;

@@ -7,12 +7,9 @@ use ipnet::IpNet;
 use membership_core::{Member, Role};
 use node_base::handles::api_address;
 
-use super::diagnostics::{AddressState, Diagnostics, StableAddress};
-use super::{Check, CheckResult, fail, ok, warn};
 use crate::admin::api_probe;
 use crate::telemetry::chain;
-
-pub(super) const CHECKS: &[Check<Diagnostics>] = &[Check { name: "api address", evaluate }];
+use health_checks::diagnostics::{AddressState, StableAddress};
 
 /// Returns `None` if the cluster has no stable address, or if this node cannot test it.
 pub(super) async fn gather(node: &Node, members: &[Member]) -> Option<StableAddress> {
@@ -56,26 +53,6 @@ fn is_host_in(subnets: &[IpNet], ip: IpAddr) -> bool {
         let last = hosts.next_back().unwrap_or(first);
         (first..=last).contains(&ip)
     })
-}
-
-fn evaluate(diagnostics: &Diagnostics) -> Option<CheckResult> {
-    let StableAddress { address, state } = diagnostics.api_address.as_ref()?;
-
-    // The warnings can be wrong for a client that has other routes or another DNS server than this node.
-    match state {
-        AddressState::Responding => ok(format!("{address} responds to this node")),
-        AddressState::Unassigned => {
-            fail(format!("{address} is not assigned"), "run `kubectl get events -n kube-system` for the reason")
-        }
-        AddressState::OutsideSubnets => warn(
-            format!("{address} is not a host address in the nodes' subnet"),
-            "correct `address` in the ConfigMap kube-system/mesh-api, unless a router forwards it to the nodes",
-        ),
-        AddressState::Failing(error) => warn(
-            format!("{address} does not work from this node: {error}"),
-            "check `address` in the ConfigMap kube-system/mesh-api, and any DNS record or load balancer behind it",
-        ),
-    }
 }
 
 #[cfg(test)]

@@ -4,64 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use actors::Node;
+use health_checks::exposure::PublicAddress;
 use membership_core::Member;
 use membership_core::reachability::is_private;
-use serde::{Deserialize, Serialize};
 
 use super::published::{Binding, PublishedPort};
-use super::{Finding, ok};
 use crate::admin::ping;
 
 /// Maximum number of listed addresses, which bounds the report of a large cluster. This node's come first.
 const ADDRESSES_MAX: usize = 64;
-
-/// A public address and what responds there.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct PublicAddress {
-    address: IpAddr,
-    /// The node that has the address, or `None` for a load balancer's own address.
-    node: Option<String>,
-    /// The ports, by what serves them.
-    ports: BTreeMap<String, BTreeSet<String>>,
-}
-
-impl PublicAddress {
-    fn add(&mut self, owner: &str, port: String) {
-        self.ports.entry(owner.to_owned()).or_default().insert(port);
-    }
-
-    /// Adds the ports that are bound to this address, or to one of the `wildcards`.
-    fn add_published(&mut self, published: &[PublishedPort], wildcards: &[Binding]) {
-        for entry in published {
-            let is_here = match &entry.binding {
-                Binding::Addresses(addresses) => addresses.contains(&self.address),
-                binding => wildcards.contains(binding),
-            };
-            if is_here {
-                self.add(&entry.owner, entry.port.clone());
-            }
-        }
-    }
-
-    /// Adds the ports of Mesh itself.
-    fn add_member(&mut self, member: &Member, kubelet_port: u16, ingress_ports: &BTreeSet<u16>) {
-        for address in &member.api_addresses {
-            self.add("API", format!("{}/tcp", address.port()));
-        }
-        for address in member.addresses.iter().chain(&member.pod_addresses) {
-            self.add("node-to-node traffic", address.port().to_string());
-        }
-        if member.pod_addresses.is_empty() {
-            return;
-        }
-
-        self.add("kubelet", format!("{kubelet_port}/tcp"));
-        self.add("health check", "10256/tcp".to_owned());
-        for port in ingress_ports {
-            self.add("Ingresses and Gateways", format!("{port}/tcp"));
-        }
-    }
-}
 
 /// Returns the public addresses of the members and of load balancers.
 pub(super) fn gather(node: &Node, published: &[PublishedPort]) -> Vec<PublicAddress> {
@@ -91,7 +42,7 @@ pub(super) fn gather(node: &Node, published: &[PublishedPort]) -> Vec<PublicAddr
         let name = member.map(|member| member.name.clone());
         let mut public = PublicAddress { address, node: name, ports: BTreeMap::new() };
         if let Some(member) = member {
-            public.add_member(member, node.local.config.kubelet_listen.port(), &ingress_ports);
+            add_member(&mut public, member, node.local.config.kubelet_listen.port(), &ingress_ports);
         }
 
         let wildcards: &[Binding] = match member.filter(|member| !member.pod_addresses.is_empty()) {
@@ -99,7 +50,7 @@ pub(super) fn gather(node: &Node, published: &[PublishedPort]) -> Vec<PublicAddr
             Some(_) => &[Binding::AllNodes],
             None => &[],
         };
-        public.add_published(published, wildcards);
+        add_published(&mut public, published, wildcards);
         public
     };
     addresses.into_iter().map(describe).collect()
@@ -114,16 +65,36 @@ fn interface_addresses() -> impl Iterator<Item = IpAddr> {
     })
 }
 
-/// Returns the `exposure` line of one address.
-pub(super) fn finding(public: &PublicAddress) -> Option<Finding> {
-    let describe = |(owner, ports): (&String, &BTreeSet<String>)| {
-        format!("{owner} on {}", ports.iter().map(String::as_str).collect::<Vec<_>>().join(", "))
-    };
-    let served: Vec<String> = public.ports.iter().map(describe).collect();
+/// Adds the ports that are bound to this address, or to one of the `wildcards`.
+fn add_published(public: &mut PublicAddress, published: &[PublishedPort], wildcards: &[Binding]) {
+    for entry in published {
+        let is_here = match &entry.binding {
+            Binding::Addresses(addresses) => addresses.contains(&public.address),
+            binding => wildcards.contains(binding),
+        };
+        if is_here {
+            public.add(&entry.owner, entry.port.clone());
+        }
+    }
+}
 
-    let holder = public.node.as_deref().unwrap_or("load balancer");
-    let result = ok(format!("{} ({holder}): {}", public.address, served.join("; ")))?;
-    Some(Finding { name: "exposure", result })
+/// Adds the ports of Mesh itpublic.
+fn add_member(public: &mut PublicAddress, member: &Member, kubelet_port: u16, ingress_ports: &BTreeSet<u16>) {
+    for address in &member.api_addresses {
+        public.add("API", format!("{}/tcp", address.port()));
+    }
+    for address in member.addresses.iter().chain(&member.pod_addresses) {
+        public.add("node-to-node traffic", address.port().to_string());
+    }
+    if member.pod_addresses.is_empty() {
+        return;
+    }
+
+    public.add("kubelet", format!("{kubelet_port}/tcp"));
+    public.add("health check", "10256/tcp".to_owned());
+    for port in ingress_ports {
+        public.add("Ingresses and Gateways", format!("{port}/tcp"));
+    }
 }
 
 #[cfg(test)]
@@ -144,10 +115,10 @@ mod tests {
                 "spec": { "ports": [{ "port": 2456, "nodePort": 30001, "protocol": "UDP" }] },
                 "status": { "loadBalancer": { "ingress": [{ "ip": ip }] } },
             });
-            public.add_published(&of_service(&service.into(), false), &[Binding::AllNodes]);
+            add_published(&mut public, &of_service(&service.into(), false), &[Binding::AllNodes]);
         }
 
-        let message = finding(&public).unwrap().result.message;
+        let message = health_checks::exposure::finding(&public).unwrap().result.message;
         assert_eq!(message, "203.0.113.1 (cloud): Service a/game on 2456/udp, 30001/udp");
     }
 }

@@ -1,203 +1,47 @@
-//! Checks whether the host firewall allows node, pod and ingress traffic, and lists the missing rules.
-//!
-//! ufw and firewalld are queried through their own commands. Hand-written rules are not inspected, except for the
-//! FORWARD policy, which a preflight check covers.
+//! Reads the rules of the host firewall. ufw and firewalld are queried through their own commands.
 
-mod forwarding;
-#[cfg(test)]
-mod tests;
-mod ufw;
-
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use actors::Config;
+use health_checks::firewall::{
+    Firewall, FirewallManager, Forwarding, QUERY_TIMEOUT, UFW_RULES_V4, UFW_RULES_V6, open_ports,
+};
 use ipnet::IpNet;
-use net_pod::services::GATEWAY_PORT;
-use serde::{Deserialize, Serialize};
 
-use self::forwarding::Forwarding;
 use super::program::{ProgramError, output_within};
 use super::published::PublishedPort;
-use super::{CheckResult, fail, ok, warn};
-
-/// The port range of a firewalld zone that accepts everything.
-const ALL_PORTS: &str = "1-65535";
-
-/// The predefined firewalld services that open a port that Mesh uses.
-const SERVICES: [(&str, &str); 3] = [("http", "80/tcp"), ("https", "443/tcp"), ("kube-apiserver", "6443/tcp")];
-
-/// How long one query may take. Both managers are Python programs, which start slowly on a small or busy machine.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A query that did not finish within [`QUERY_TIMEOUT`].
 #[derive(Debug)]
 struct QueryTimedOut;
 
-/// The firewall manager.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum FirewallManager {
-    Ufw,
-    Firewalld,
-}
-
-/// An active firewall.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Firewall {
-    keeper: FirewallManager,
-    /// The manager's listing of allowed ports and sources.
-    admits: String,
-    /// The ports that must be open: control, pod traffic and API.
-    ports: [String; 3],
-    /// The pod CIDRs that must be allowed.
-    pods: Vec<IpNet>,
-    /// The ports that Ingresses and Gateways use.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    ingress: Vec<String>,
-    /// The TCP ports on which this node relays for networks that block UDP.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    relay: Vec<String>,
-    /// The rules and ports for traffic from outside to pods.
-    #[serde(default)]
-    forwarding: Forwarding,
-    /// Set if the manager did not respond, so that its rules are unknown.
-    #[serde(default)]
-    timed_out: bool,
-}
-
-impl Firewall {
-    /// Detects the active firewall. `pods` and `services` hold the cluster's CIDRs, if known.
-    pub(crate) fn detect(config: &Config, pods: &[IpNet], services: &[IpNet]) -> Option<Self> {
-        let (keeper, admits) = match firewalld_status().transpose() {
-            Some(status) => (FirewallManager::Firewalld, status),
-            None => (FirewallManager::Ufw, ufw::status().transpose()?),
-        };
-
-        let rules = admits.and_then(|admits| Ok((admits, Forwarding::read(keeper, services)?)));
-        let timed_out = rules.is_err();
-        let (admits, forwarding) = rules.unwrap_or_default();
-
-        let ports = [
-            format!("{}/udp", config.listen.port()),
-            format!("{}/udp", config.pods_listen.port()),
-            format!("{}/tcp", config.api_listen.port()),
-        ];
-        let pods = if config.pods { pods.to_vec() } else { Vec::new() };
-        Some(Self { keeper, admits, ports, pods, ingress: Vec::new(), relay: Vec::new(), forwarding, timed_out })
-    }
-
-    /// Also checks the ports of Services and pods.
-    pub(super) fn with_published(mut self, published: &[PublishedPort]) -> Self {
-        let forwarded = published.iter().filter(|entry| entry.is_forwarded && !self.pods.is_empty());
-        for entry in forwarded {
-            self.forwarding.published.entry(entry.port.clone()).or_default().push(entry.owner.clone());
-        }
-        self
-    }
-
-    /// Also requires the TCP ports of Ingresses and Gateways. `has_dedicated` is set if a Gateway has its own address.
-    pub(crate) fn with_ingress(self, ports: impl IntoIterator<Item = u16>, has_dedicated: bool) -> Self {
-        // Traffic to a dedicated address is translated with DNAT, which firewalld always accepts.
-        let translated = (has_dedicated && self.keeper == FirewallManager::Ufw).then_some(GATEWAY_PORT);
-        Self { ingress: ports.into_iter().chain(translated).map(|port| format!("{port}/tcp")).collect(), ..self }
-    }
-
-    /// Also requires the TCP ports of a relay.
-    pub(crate) fn with_relay(self, ports: impl IntoIterator<Item = u16>) -> Self {
-        Self { relay: ports.into_iter().map(|port| format!("{port}/tcp")).collect(), ..self }
-    }
-
-    /// Evaluates the `firewall` check.
-    pub(crate) fn evaluate(&self) -> Option<CheckResult> {
-        let name = match self.keeper {
-            FirewallManager::Ufw => "ufw",
-            FirewallManager::Firewalld => "firewalld",
-        };
-
-        if self.timed_out {
-            return warn(
-                format!("{name} did not respond within {QUERY_TIMEOUT:?}, so its rules were not checked"),
-                format!("run `mesh check` again; if this persists, see `systemctl status {name}`"),
-            );
-        }
-
-        let pods = self.allow_pods();
-        let cluster = [self.open(&self.ports), pods].concat();
-        let ingress = self.open(&self.ingress);
-        let relay = self.open(&self.relay);
-        let forwarding = self.forwarding_advice();
-
-        let mut problems = Vec::new();
-        if !cluster.is_empty() {
-            problems.push("blocks node or pod traffic".to_owned());
-        } else if !ingress.is_empty() {
-            problems.push("blocks Ingress or Gateway traffic".to_owned());
-        } else if !relay.is_empty() {
-            problems.push("blocks this relay's TCP ports, which members need if their network blocks UDP".to_owned());
-        }
-        problems.extend(forwarding.problems);
-        if problems.is_empty() {
-            let closed = self.closed_ports().map(|ports| format!("; not opened: {ports}")).unwrap_or_default();
-            return ok(format!("{name} allows node and pod traffic{closed}"));
-        }
-
-        let is_failure = !cluster.is_empty() || !ingress.is_empty();
-        let mut commands = [cluster, ingress, relay, forwarding.commands].concat();
-        if self.keeper == FirewallManager::Firewalld {
-            commands.push("firewall-cmd --reload".to_owned());
-        }
-
-        let message = format!("{name} {}", problems.join("; it "));
-        if is_failure { fail(message, commands.join("; ")) } else { warn(message, commands.join("; ")) }
-    }
-
-    /// Returns the commands that open those of the ports that are closed.
-    fn open(&self, ports: &[String]) -> Vec<String> {
-        let command = |port| match self.keeper {
-            FirewallManager::Ufw => format!("ufw allow {port}"),
-            FirewallManager::Firewalld => format!("firewall-cmd --permanent --add-port={port}"),
-        };
-        ports.iter().filter(|port| !self.allows_port(port)).map(command).collect()
-    }
-
-    /// Returns the commands that allow connections from pods. Those from other nodes also have a source in the pod
-    /// range, so no rule needs to allow all traffic *to* pods.
-    fn allow_pods(&self) -> Vec<String> {
-        let mut commands = Vec::new();
-        for range in self.pods.iter().map(IpNet::to_string) {
-            if self.keeper == FirewallManager::Ufw {
-                commands.extend(ufw::allow_source(&self.admits, &range));
-            } else if !self.admits.contains(&range) {
-                commands.push(format!("firewall-cmd --permanent --zone=trusted --add-source={range}"));
-            }
-        }
-        commands
-    }
-
-    /// Returns whether a rule allows this port for at least some clients.
-    fn allows_port(&self, port: &str) -> bool {
-        match self.keeper {
-            FirewallManager::Ufw => ufw::allows_port(&self.admits, port),
-            FirewallManager::Firewalld => lists_port(&self.admits, port),
-        }
-    }
-}
-
-/// Returns whether a word of the text covers a port such as `7443/udp`. Understands lists and ranges: `7443,7444/udp`,
-/// `7443:7444/udp` and `7443-7444/udp`.
-fn lists_port(text: &str, port: &str) -> bool {
-    let Some((number, protocol)) = port.split_once('/') else { return false };
-    let number: u16 = number.parse().unwrap_or_default();
-    let covers = |range: &str| {
-        let (first, last) = range.split_once([':', '-']).unwrap_or((range, range));
-        first.parse().is_ok_and(|first: u16| first <= number) && last.parse().is_ok_and(|last: u16| number <= last)
+/// Detects the active firewall. `pods` and `services` hold the cluster's CIDRs, if known.
+pub(crate) fn detect(config: &Config, pods: &[IpNet], services: &[IpNet]) -> Option<Firewall> {
+    let (keeper, admits) = match firewalld_status().transpose() {
+        Some(status) => (FirewallManager::Firewalld, status),
+        None => (FirewallManager::Ufw, ufw_status().transpose()?),
     };
 
-    text.split_whitespace().any(|word| {
-        let (ranges, listed_protocol) = word.split_once('/').unwrap_or((word, protocol));
-        listed_protocol == protocol && ranges.split(',').any(covers)
-    })
+    let rules = admits.and_then(|admits| Ok((admits, read_forwarding(keeper, services)?)));
+    let timed_out = rules.is_err();
+    let (admits, forwarding) = rules.unwrap_or_default();
+
+    let ports = [
+        format!("{}/udp", config.listen.port()),
+        format!("{}/udp", config.pods_listen.port()),
+        format!("{}/tcp", config.api_listen.port()),
+    ];
+    let pods = if config.pods { pods.to_vec() } else { Vec::new() };
+    Some(Firewall { keeper, admits, ports, pods, ingress: Vec::new(), relay: Vec::new(), forwarding, timed_out })
+}
+
+/// Also checks the ports of Services and pods.
+pub(super) fn with_published(mut firewall: Firewall, published: &[PublishedPort]) -> Firewall {
+    let forwarded = published.iter().filter(|entry| entry.is_forwarded && !firewall.pods.is_empty());
+    for entry in forwarded {
+        firewall.forwarding.published.entry(entry.port.clone()).or_default().push(entry.owner.clone());
+    }
+    firewall
 }
 
 /// Returns the default zone's open ports and the trusted sources, or `None` if firewalld is not running.
@@ -207,6 +51,25 @@ fn firewalld_status() -> Result<Option<String>, QueryTimedOut> {
     Ok(Some(format!("{}\n{sources}", open_ports(&zone))))
 }
 
+/// Returns the status, or `None` unless ufw is active.
+fn ufw_status() -> Result<Option<String>, QueryTimedOut> {
+    Ok(query("ufw", &["status", "verbose"])?.filter(|text| text.contains("Status: active")))
+}
+
+fn read_forwarding(manager: FirewallManager, services: &[IpNet]) -> Result<Forwarding, QueryTimedOut> {
+    let text = match manager {
+        FirewallManager::Ufw => {
+            [UFW_RULES_V4, UFW_RULES_V6].map(|path| std::fs::read_to_string(path).unwrap_or_default()).join("\n")
+        }
+        FirewallManager::Firewalld => query("firewall-cmd", &["--direct", "--get-all-rules"])?.unwrap_or_default(),
+    };
+
+    let rules = text.lines().map(str::trim).filter(|line| line.contains("conntrack") && !line.starts_with('#'));
+    // firewalld quotes the negation.
+    let rules = rules.map(|rule| rule.replace('\'', "")).collect();
+    Ok(Forwarding { rules, services: services.to_vec(), published: BTreeMap::new() })
+}
+
 /// Returns the output of a manager's command, or `None` if the manager is not installed or not running.
 fn query(program: &str, args: &[&str]) -> Result<Option<String>, QueryTimedOut> {
     match output_within(program, args, QUERY_TIMEOUT) {
@@ -214,16 +77,4 @@ fn query(program: &str, args: &[&str]) -> Result<Option<String>, QueryTimedOut> 
         Err(ProgramError::Failed) => Ok(None),
         Err(ProgramError::TimedOut) => Err(QueryTimedOut),
     }
-}
-
-/// Returns the ports that a firewalld zone opens, given the output of `firewall-cmd --list-all`.
-fn open_ports(zone: &str) -> String {
-    let field = |name: &str| zone.lines().find_map(|line| line.trim().strip_prefix(name)).unwrap_or_default();
-    if field("target:").trim() == "ACCEPT" {
-        return ALL_PORTS.to_owned();
-    }
-
-    let enabled =
-        SERVICES.iter().filter(|(name, _)| field("services:").split_whitespace().any(|service| service == *name));
-    field("ports:").split_whitespace().chain(enabled.map(|(_, port)| *port)).collect::<Vec<_>>().join(" ")
 }

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use actors::Node;
+use admin_protocol::ping::PingResult;
 use anyhow::Result;
-use cli_common::admin::ping::PingResult;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use health::dns_probe;
@@ -15,12 +15,11 @@ use store::{Freshness, Storage};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::diagnostics::{ConsistencyCheck, Diagnostics};
-use super::firewall::Firewall;
-use super::machine::Machine;
 use super::{api_address, exposure, published, sync};
 use crate::admin::{api_probe, ping, status};
 use crate::telemetry::chain;
+use health_checks::diagnostics::{ConsistencyCheck, Diagnostics};
+use health_checks::firewall::Firewall;
 
 /// Timeout for each probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -53,11 +52,12 @@ pub(crate) async fn gather(node: &Node) -> Result<Diagnostics> {
         tokio::join!(api, api_address, quorum_read(node, is_voter), peers, dns(node), containerd(node), syncs(node));
     peers.sort_by(|left, right| left.name.cmp(&right.name));
 
-    let machine = Machine::read(&node.local.config.data_dir);
+    let machine = crate::check::machine::read(&node.local.config.data_dir);
     let certificates = certificates(node).await;
     let published = published::list(node).await;
     let exposure = published.as_ref().map(|published| exposure::gather(node, published)).unwrap_or_default();
-    let firewall = firewall(node).await.map(|firewall| firewall.with_published(&published.unwrap_or_default()));
+    let firewall =
+        firewall(node).await.map(|firewall| super::firewall::with_published(firewall, &published.unwrap_or_default()));
     let now = unix_now();
     let audit = consistency_check(node).await;
     let stored = Some(node.store.raft.usage());
@@ -88,11 +88,13 @@ pub(crate) async fn firewall(node: &Node) -> Option<Firewall> {
     let cluster = node.members.feed.borrow().as_ref().and_then(|feed| feed.cluster.clone());
     let (pods, services) = cluster.map(|cluster| (cluster.pod_ranges, cluster.service_ranges)).unwrap_or_default();
     let config = node.local.config.clone();
-    let firewall = spawn_blocking(move || Firewall::detect(&config, &pods, &services)).await.ok().flatten()?;
+    let firewall =
+        spawn_blocking(move || crate::check::firewall::detect(&config, &pods, &services)).await.ok().flatten()?;
 
     let (ports, has_dedicated) =
         if node.local.config.pods { actors::proxy::routes::ingress_ports(&node.routes) } else { Default::default() };
-    Some(firewall.with_ingress(ports, has_dedicated).with_relay(relay_ports(node)))
+    let dedicated_port = has_dedicated.then_some(net_pod::services::GATEWAY_PORT);
+    Some(firewall.with_ingress(ports, dedicated_port).with_relay(relay_ports(node)))
 }
 
 /// Returns the TCP ports on which this node relays, or none if no member needs it as a relay.

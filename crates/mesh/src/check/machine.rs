@@ -3,45 +3,23 @@
 use std::fs;
 use std::path::Path;
 
-use serde::{Deserialize, Serialize};
+use health_checks::diagnostics::Machine;
 
-/// Resource usage of the machine and of this process. A value that cannot be read is 0.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Machine {
-    /// Available bytes on the data directory's file system.
-    pub(crate) disk_free: u64,
-    /// Total bytes of that file system.
-    pub(crate) disk_total: u64,
-    /// Available memory in bytes (`MemAvailable`).
-    pub(crate) memory_free: u64,
-    /// Total memory in bytes.
-    pub(crate) memory_total: u64,
-    /// This process's resident memory in bytes.
-    pub(crate) held: u64,
-    /// The number of files that this process has open.
-    pub(crate) files: u64,
-    /// This process's limit on open files.
-    pub(crate) files_limit: u64,
-}
+/// Reads the current usage. If `data_dir` does not exist yet, measures its nearest existing ancestor.
+pub(crate) fn read(data_dir: &Path) -> Machine {
+    let disk = nix::sys::statvfs::statvfs(nearest(data_dir)).ok();
+    let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let process_status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
 
-impl Machine {
-    /// Reads the current usage. If `data_dir` does not exist yet, measures its nearest existing ancestor.
-    pub(crate) fn read(data_dir: &Path) -> Self {
-        let disk = nix::sys::statvfs::statvfs(nearest(data_dir)).ok();
-        let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-        let process_status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
-
-        Self {
-            disk_free: disk.map_or(0, |disk| disk.blocks_available() * disk.fragment_size()),
-            disk_total: disk.map_or(0, |disk| disk.blocks() * disk.fragment_size()),
-            memory_free: kib(&memory, "MemAvailable:"),
-            memory_total: kib(&memory, "MemTotal:"),
-            held: kib(&process_status, "VmRSS:"),
-            files: fs::read_dir("/proc/self/fd").map_or(0, |files| files.count() as u64),
-            files_limit: open_files(&limits),
-        }
+    Machine {
+        disk_free: disk.map_or(0, |disk| disk.blocks_available() * disk.fragment_size()),
+        disk_total: disk.map_or(0, |disk| disk.blocks() * disk.fragment_size()),
+        memory_free: kib(&memory, "MemAvailable:"),
+        memory_total: kib(&memory, "MemTotal:"),
+        held: kib(&process_status, "VmRSS:"),
+        files: fs::read_dir("/proc/self/fd").map_or(0, |files| files.count() as u64),
+        files_limit: open_files(&limits),
     }
 }
 
@@ -85,7 +63,7 @@ mod tests {
         assert_eq!([kib("", "VmRSS:"), kib("VmRSS: many\n", "VmRSS:")], [0, 0]);
         assert_eq!(open_files("Max open files            1024                 4096                 files"), 1024);
         assert_eq!(open_files("Max open files            unlimited            unlimited            files"), u64::MAX);
-        let machine = Machine::read(Path::new("/none/such"));
+        let machine = read(Path::new("/none/such"));
         assert!(machine.disk_total > 0 && machine.memory_total > 0 && machine.held > 0 && machine.files > 0);
     }
 }

@@ -14,10 +14,10 @@ use actors::boot::ranges::{Ranges, RangesError};
 use anyhow::Result;
 use container_runtime::{HostPart, HostReport};
 
-use super::firewall::Firewall;
-use super::machine::Machine;
-use super::packages::native;
-use super::{Check, CheckResult, Finding, evaluate_all};
+use health_checks::diagnostics::Machine;
+use health_checks::firewall::Firewall;
+use health_checks::packages::native;
+use health_checks::{Check, CheckResult, Finding, evaluate_all};
 
 /// The inspected properties of the machine.
 #[derive(Debug)]
@@ -63,7 +63,7 @@ pub(super) struct Host {
 impl Host {
     /// Returns the result of trying a part, or `None` if it was not tried.
     fn tried(&self, part: HostPart) -> Option<CheckResult> {
-        super::host::evaluate(self.trial.as_ref().ok()?, part)
+        health_checks::host::evaluate(self.trial.as_ref().ok()?, part)
     }
 }
 

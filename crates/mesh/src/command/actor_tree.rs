@@ -1,14 +1,14 @@
 //! `mesh status --actors`: the node's supervision tree, with queue lengths and restarts.
 
+use admin_protocol::Request;
 use anyhow::Result;
-use cli_common::admin::Request;
 use cli_common::text::{printable, table};
 use serde::Serialize;
 use supervisor::{ActorKind, Observation};
 
-use crate::admin::actor_tree::ActorTree;
 use crate::admin::target::Target;
 use crate::cli::ClusterArgs;
+use admin_protocol::status::ActorTree;
 
 /// The output of `-o json`.
 #[derive(Serialize)]

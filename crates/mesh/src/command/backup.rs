@@ -6,12 +6,12 @@ use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use admin_protocol::Request;
+use admin_protocol::responses::BackupInfo;
 use anyhow::{Context, Result, bail, ensure};
-use cli_common::admin::Request;
 use host_fs::atomic::AtomicFile;
 use indicatif::{HumanBytes, ProgressBar};
 use net_cluster::Channel;
-use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::image::spinner;
@@ -23,16 +23,6 @@ const UNFINISHED: &str = "part";
 
 /// How long one frame may take to arrive. A remote node can vanish without closing the connection.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(600);
-
-/// Describes a backup. The node sends it before the archive.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct BackupInfo {
-    /// The cluster ID.
-    pub(crate) cluster: String,
-    /// The revision of the backup.
-    pub(crate) revision: u64,
-}
 
 /// Takes a backup.
 pub(crate) async fn run(output: Option<PathBuf>, force: bool, at: &TargetArgs) -> Result<()> {

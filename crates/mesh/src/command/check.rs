@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
+use admin_protocol::Request;
 use anyhow::{Result, bail};
-use cli_common::admin::{Request, client};
 use cli_common::legacy_json::{self as fields, with_both_names};
 use cli_common::text::{Output, colours, painted, printable, table};
 use node_base::data_dir::state::MachineState;
@@ -12,12 +12,13 @@ use node_base::handles::problems::groups::ProblemGroup;
 use serde::Serialize;
 
 use crate::admin::target::Target;
-use crate::check::diagnostics::Diagnostics;
-use crate::check::problems::{self, Overview, ProblemOutput};
-use crate::check::{Finding, State, pre, running};
+use crate::check::pre;
 use crate::cli::NodeArgs;
 use crate::cli::target::{KubeconfigArgs, TargetArgs};
 use crate::config;
+use health_checks::diagnostics::Diagnostics;
+use health_checks::problems::{self, Overview, ProblemOutput};
+use health_checks::{Finding, State, running};
 
 /// How long the node may take to collect diagnostics. Probes of unreachable members take several seconds to time out,
 /// and so does a firewall.
@@ -98,7 +99,8 @@ async fn find_target(api: KubeconfigArgs, node: &NodeArgs, data_dir: &Path) -> R
     match Target::find(&args).await {
         // A stopped member does not get the preflight checks: the user should see that it is not running.
         Ok(Some(Target::Local(dir)))
-            if !MachineState::read(&dir).is_ok_and(|state| state.has_node()) && !client::running(&dir).await? =>
+            if !MachineState::read(&dir).is_ok_and(|state| state.has_node())
+                && !admin_socket::running(&dir).await? =>
         {
             Ok(None)
         }

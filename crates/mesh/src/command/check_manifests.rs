@@ -19,7 +19,7 @@ use documents::Contents;
 use import_core::ObjectId;
 use report::Report;
 
-use crate::check::State;
+use health_checks::State;
 
 /// The kinds from which an operator creates a Secret, usually with the same name.
 const SECRET_SOURCES: &[&str] = &["ExternalSecret", "SealedSecret"];

@@ -4,9 +4,9 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
+use admin_protocol::{Down, Request};
 use anyhow::{Context, Result, bail};
 use api_json::json;
-use cli_common::admin::{Down, Request, client};
 use cli_common::text::Output;
 use dataplane::{build, launch, persist};
 use net_pod::cleanup;
@@ -55,11 +55,11 @@ pub(crate) async fn run(output: Output, here: DirArgs) -> Result<()> {
 
 /// Stops the control process, if it is running.
 pub(super) async fn halt(data_dir: &Path) -> Result<Option<Down>> {
-    if !client::running(data_dir).await? {
+    if !admin_socket::running(data_dir).await? {
         return Ok(None);
     }
 
-    let down: Down = client::call(data_dir, &Request::Down).await?;
+    let down: Down = admin_socket::call(data_dir, &Request::Down).await?;
     wait_for_exit(down.pid).await?;
     Ok(Some(down))
 }

@@ -6,10 +6,10 @@ mod source;
 use std::path::Path;
 use std::time::Duration;
 
+use admin_protocol::status::Status;
+use admin_protocol::{Image, Request};
 use anyhow::{Context, Result, ensure};
 use api_json::json;
-use cli_common::admin::status::Status;
-use cli_common::admin::{Image, Request, client};
 use cli_common::text::table;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 
@@ -45,7 +45,7 @@ pub(crate) async fn run(command: ImageCommand) -> Result<()> {
         ImageCommand::List { scope } if scope.cluster => cluster::list(&scope).await,
         ImageCommand::List { scope } => {
             let ClusterArgs { output, at } = scope.reader;
-            let images: Vec<Image> = client::call(at.data_dir(), &Request::ListImages).await?;
+            let images: Vec<Image> = admin_socket::call(at.data_dir(), &Request::ListImages).await?;
             output.print(&images, render(&images))
         }
         ImageCommand::Remove { references, scope } => remove(references, &scope).await,
@@ -60,7 +60,7 @@ async fn remove(references: Vec<String>, scope: &ScopeArgs) -> Result<()> {
         results = cluster::remove(&references, scope).await?;
     } else {
         for reference in references {
-            results.push(client::call(at.data_dir(), &Request::RemoveImage { reference }).await);
+            results.push(admin_socket::call(at.data_dir(), &Request::RemoveImage { reference }).await);
         }
     }
 
@@ -85,7 +85,7 @@ async fn import(file: &Path, at: &DataDirArgs) -> Result<Vec<Image>> {
     let size = path.metadata().with_context(|| file.display().to_string())?.len();
 
     let progress = spinner(format!("importing {} ({})", file.display(), HumanBytes(size)));
-    let imported = client::call_with_timeout(&at.data_dir, &Request::ImportImages { path }, IMPORT_TIMEOUT).await;
+    let imported = admin_socket::call_with_timeout(&at.data_dir, &Request::ImportImages { path }, IMPORT_TIMEOUT).await;
     progress.finish_and_clear();
     imported.with_context(|| format!("failed to import {}", file.display()))
 }
@@ -93,7 +93,7 @@ async fn import(file: &Path, at: &DataDirArgs) -> Result<Vec<Image>> {
 /// Warns that an import has not changed the other nodes, unless there are none.
 async fn warn_of_other_nodes(at: &DataDirArgs) {
     let request = Request::Status { wait_seconds: None };
-    let status = client::call_with_timeout::<Status>(&at.data_dir, &request, STATUS_TIMEOUT).await;
+    let status = admin_socket::call_with_timeout::<Status>(&at.data_dir, &request, STATUS_TIMEOUT).await;
     if !status.is_ok_and(|status| status.members.len() == 1) {
         eprintln!(
             "warning: only this node was updated, and other nodes keep any older image of the same name. \

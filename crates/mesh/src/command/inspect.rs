@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use admin_protocol::Request;
 use anyhow::{Result, bail};
 use clap::Args;
-use cli_common::admin::Request;
 use cli_common::legacy_json::{self as fields, with_both_names};
 use cli_common::text::table;
 use diagnosis::inspect::ConnectionTrace;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use admin_protocol::Request;
 use anyhow::{Result, ensure};
-use cli_common::admin::Request;
 use http::Uri;
 
 use crate::admin::target::Target;

@@ -1,21 +1,12 @@
 //! `mesh leader move`: transfers Raft leadership, for example before maintenance or because the leader is slow.
 
+use admin_protocol::Request;
+use admin_protocol::members::LeaderTransfer;
 use anyhow::Result;
-use cli_common::admin::Request;
 use cli_common::legacy_json::{self as fields, with_both_names};
-use serde::{Deserialize, Serialize};
 
 use crate::admin::target::Target;
 use crate::cli::LeaderCommand;
-
-/// The result of a leadership transfer.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct LeaderTransfer {
-    /// The name of the current leader.
-    pub(crate) leader: String,
-    /// The name of the previous leader.
-    pub(crate) former: String,
-}
 
 /// Requests the transfer.
 pub(crate) async fn run(command: LeaderCommand) -> Result<()> {

@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
+use admin_protocol::Request;
 use anyhow::{Context, Result, bail, ensure};
 use api_json::json;
-use cli_common::admin::{Request, client};
 use cli_common::text::printable;
 use membership::drain::{Options, Pass};
 use node_base::data_dir::state::MachineState;
@@ -45,7 +45,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(90);
 pub(crate) async fn run(args: &DrainArgs, deletes_volumes: bool, client_args: &ClientArgs) -> Result<()> {
     let data_dir = &client_args.at.data_dir;
 
-    let left = if client::running(data_dir).await? {
+    let left = if admin_socket::running(data_dir).await? {
         leave_and_wait(args, deletes_volumes, data_dir).await
     } else {
         remains::clear(data_dir, deletes_volumes)
@@ -68,7 +68,7 @@ pub(crate) async fn run(args: &DrainArgs, deletes_volumes: bool, client_args: &C
 /// Like [`leave`], but also waits until the node has emptied its data directory.
 async fn leave_and_wait(args: &DrainArgs, deletes_volumes: bool, data_dir: &Path) -> Result<String> {
     // The process ID comes from the admin socket, which the node closes once it has left.
-    let pid = client::process(data_dir).await?;
+    let pid = admin_socket::process(data_dir).await?;
     let name = leave(args, deletes_volumes, data_dir).await?;
 
     let unfinished = || format!("node {name} has left the cluster, but {} still holds its state", data_dir.display());
@@ -94,7 +94,7 @@ async fn leave_and_wait(args: &DrainArgs, deletes_volumes: bool, data_dir: &Path
 /// Drains the node and removes it from the cluster, after which the node exits by itself. Returns the node's name.
 pub(super) async fn leave(args: &DrainArgs, deletes_volumes: bool, data_dir: &Path) -> Result<String> {
     // Otherwise the next step would claim that a node that has left already is still a member.
-    if !client::running(data_dir).await? {
+    if !admin_socket::running(data_dir).await? {
         bail!("mesh is not running: {}", MachineState::read(data_dir)?.explain(data_dir));
     }
 
@@ -112,7 +112,7 @@ pub(super) async fn leave(args: &DrainArgs, deletes_volumes: bool, data_dir: &Pa
 
     eprintln!("leaving the cluster; the node continues with this if you interrupt the command");
     let request = if deletes_volumes { Request::LeaveDeletingVolumes } else { Request::Leave };
-    client::call_with_timeout(data_dir, &request, LEAVE_TIMEOUT).await
+    admin_socket::call_with_timeout(data_dir, &request, LEAVE_TIMEOUT).await
 }
 
 /// Moves the volumes and the stored backups to other nodes. Pods keep running until their copies are nearly complete.
@@ -127,7 +127,7 @@ async fn evacuate(args: &DrainArgs, data_dir: &Path) -> Result<()> {
     let mut request = evacuation::Request { move_since: None, hands_over: false, force: args.force };
     loop {
         let pass: Evacuation =
-            client::call_with_timeout(data_dir, &Request::Evacuate { request, options }, PASS_TIMEOUT).await?;
+            admin_socket::call_with_timeout(data_dir, &Request::Evacuate { request, options }, PASS_TIMEOUT).await?;
         ensure!(
             pass.errors.is_empty(),
             "{}\nto delete all volumes and backups on this node instead, pass --delete-volume-data",
@@ -162,7 +162,7 @@ async fn evacuate(args: &DrainArgs, data_dir: &Path) -> Result<()> {
 
 /// Lists the cluster's volumes for a message. A node that may not vote cannot, and gets an empty list.
 async fn list_volumes(data_dir: &Path) -> Vec<VolumeStatus> {
-    client::call_with_timeout(data_dir, &Request::Volumes(Selector::All, Action::List), LIST_TIMEOUT)
+    admin_socket::call_with_timeout(data_dir, &Request::Volumes(Selector::All, Action::List), LIST_TIMEOUT)
         .await
         .unwrap_or_default()
 }

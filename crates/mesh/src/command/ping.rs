@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use admin_protocol::Request;
+use admin_protocol::ping::{PingPath, PingResult, RoundTrip};
 use anyhow::{Result, bail};
 use api_json::json;
-use cli_common::admin::Request;
-use cli_common::admin::ping::{PingPath, PingResult, RoundTrip};
 use cli_common::signal::interruption;
 use cli_common::text::Output;
 use monitoring::network_map::{PathKind, PathSummary};

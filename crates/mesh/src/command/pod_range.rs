@@ -1,9 +1,9 @@
 //! `mesh pod-range add|list`.
 
+use admin_protocol::Request;
 use anyhow::Result;
 use api_json::{Value, json};
 use clap::Subcommand;
-use cli_common::admin::Request;
 use cli_common::text::table;
 use serde::Deserialize;
 

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
+use admin_protocol::Request;
+use admin_protocol::members::{DiskContents, RemovedMember};
 use anyhow::Result;
-use cli_common::admin::Request;
 use cli_common::text::printable;
-use membership_core::{Member, Role, VoterPreference};
-use serde::{Deserialize, Serialize};
 use volume_core::{Action, describe};
 use volume_manager::requests::{Selector, VolumeStatus};
 
@@ -15,66 +14,6 @@ use crate::cli::ClusterArgs;
 
 /// Timeout for confirming that the member is down, and for the change of the voters that follows.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(90);
-
-/// The member that was removed.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct RemovedMember {
-    name: String,
-    id: String,
-    #[serde(default)]
-    holds: DiskContents,
-}
-
-impl RemovedMember {
-    pub(crate) fn of(member: &Member) -> Self {
-        Self {
-            name: member.name.clone(),
-            id: member.id.to_string(),
-            holds: DiskContents::of(member.role, member.voter),
-        }
-    }
-}
-
-/// The secrets that stay on a removed machine.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-enum DiskContents {
-    ClusterKeys,
-    ClusterState,
-    /// Earlier roles are not recorded.
-    #[default]
-    PossiblyClusterKeys,
-    PodSecrets,
-}
-
-impl DiskContents {
-    fn of(role: Role, preference: VoterPreference) -> Self {
-        match (role, preference) {
-            (Role::Voter, _) => Self::ClusterKeys,
-            (Role::Standby, _) => Self::ClusterState,
-            (Role::Worker, VoterPreference::Barred) => Self::PodSecrets,
-            (Role::Worker, _) => Self::PossiblyClusterKeys,
-        }
-    }
-
-    fn advice(self) -> String {
-        let contents = match self {
-            Self::ClusterKeys => "still holds the cluster's keys and all Secrets",
-            Self::ClusterState => "still holds all Secrets, and the cluster's keys if it was ever a voter",
-            Self::PossiblyClusterKeys => {
-                "still holds the cluster's keys if it was ever a voter, and may hold Secrets or an administrator's kubeconfig"
-            }
-            Self::PodSecrets => {
-                return "the machine never had the cluster's keys; if it is lost, replace the Secrets that it used"
-                    .into();
-            }
-        };
-        format!(
-            "warning: the machine {contents}. Erase its disk before it leaves your control. If it is lost or stolen, \
-             rotate the keys: see docs/security/lost-machine.md"
-        )
-    }
-}
 
 /// Requests the removal.
 pub(crate) async fn run(node: String, force: bool, client_args: &ClusterArgs) -> Result<()> {
@@ -93,7 +32,7 @@ pub(crate) async fn run(node: String, force: bool, client_args: &ClusterArgs) ->
         removed.name,
         removed.id,
         remaining_volumes(&removed.name, &volumes),
-        removed.holds.advice()
+        disk_advice(removed.holds)
     );
     client_args.output.print(&removed, message)
 }
@@ -109,8 +48,27 @@ fn remaining_volumes(node: &str, volumes: &[VolumeStatus]) -> String {
     lines
 }
 
+fn disk_advice(holds: DiskContents) -> String {
+    let contents = match holds {
+        DiskContents::ClusterKeys => "still holds the cluster's keys and all Secrets",
+        DiskContents::ClusterState => "still holds all Secrets, and the cluster's keys if it was ever a voter",
+        DiskContents::PossiblyClusterKeys => {
+            "still holds the cluster's keys if it was ever a voter, and may hold Secrets or an administrator's kubeconfig"
+        }
+        DiskContents::PodSecrets => {
+            return "the machine never had the cluster's keys; if it is lost, replace the Secrets that it used".into();
+        }
+    };
+    format!(
+        "warning: the machine {contents}. Erase its disk before it leaves your control. If it is lost or stolen, \
+         rotate the keys: see docs/security/lost-machine.md"
+    )
+}
+
 #[cfg(test)]
 mod tests {
+    use membership_core::{Role, VoterPreference};
+
     use super::*;
 
     #[test]
@@ -122,7 +80,7 @@ mod tests {
             (Role::Worker, VoterPreference::Never, "ever a voter"),
             (Role::Worker, VoterPreference::Barred, "never had"),
         ] {
-            let advice = DiskContents::of(role, preference).advice();
+            let advice = disk_advice(DiskContents::of(role, preference));
             assert!(advice.contains(expected), "{advice}");
         }
     }
@@ -130,7 +88,7 @@ mod tests {
     #[test]
     fn response_of_an_older_voter_gets_a_warning() {
         let removed: RemovedMember = serde_json::from_str(r#"{"name":"n3","id":"1"}"#).unwrap();
-        assert!(removed.holds.advice().contains("rotate the keys"));
+        assert!(disk_advice(removed.holds).contains("rotate the keys"));
     }
 
     #[test]

@@ -2,18 +2,18 @@
 
 use std::path::Path;
 
+use admin_protocol::{IssuedAction, Request};
 use anyhow::{Context, Result, ensure};
 use api_json::{Value, json};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use cli_common::admin::{IssuedAction, Request};
 use cli_common::text::{age, printable, table};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
-use crate::admin::revocation::{IssuedCredential, Report};
 use crate::admin::target::Target;
 use crate::cli::ClusterArgs;
+use admin_protocol::responses::{IssuedCredential, RevocationReport};
 
 /// Maximum number of bytes read from the file. A kubeconfig has a few thousand per user.
 const FILE_LIMIT: u64 = 1 << 20;
@@ -34,13 +34,15 @@ pub(crate) async fn run(
     let mut reports = Vec::new();
     let mut lines = Vec::new();
     if let Some(user) = &user {
-        let report: Report = target.call(&Request::RevokeUser { user: user.clone(), issued: Some(action) }).await?;
+        let report: RevocationReport =
+            target.call(&Request::RevokeUser { user: user.clone(), issued: Some(action) }).await?;
         lines.push(user_outcome(&report));
         reports.push(report);
     }
     if let Some(file) = file {
         for certificate in read(file).with_context(|| file.display().to_string())? {
-            let report: Report = target.call(&Request::RevokeCertificate { certificate, issued: Some(action) }).await?;
+            let report: RevocationReport =
+                target.call(&Request::RevokeCertificate { certificate, issued: Some(action) }).await?;
             lines.push(certificate_outcome(&report));
             reports.push(report);
         }
@@ -73,7 +75,7 @@ pub(crate) async fn run(
 }
 
 /// Describes the revocation of a user. It goes by date, so it also covers certificates that are not on record.
-fn user_outcome(report: &Report) -> String {
+fn user_outcome(report: &RevocationReport) -> String {
     let user = &report.user;
     if report.is_unknown {
         format!("no known certificate was revoked; if {user} has unrecorded ones, they are now rejected")
@@ -82,7 +84,7 @@ fn user_outcome(report: &Report) -> String {
     }
 }
 
-fn certificate_outcome(report: &Report) -> String {
+fn certificate_outcome(report: &RevocationReport) -> String {
     let outcome = if report.is_unknown { "does not give access to this cluster" } else { "is revoked" };
     format!("a certificate of {} {outcome}", report.user)
 }

@@ -1,8 +1,8 @@
 //! `mesh rotate begin|status|finish|now`.
 
+use admin_protocol::Request;
 use anyhow::{Result, ensure};
 use api_json::json;
-use cli_common::admin::Request;
 use cli_common::legacy_json::{self as fields, with_both_names};
 
 use crate::admin::target::Target;

@@ -2,25 +2,16 @@
 
 use std::time::Duration;
 
+use admin_protocol::Request;
+use admin_protocol::responses::SnapshotInfo;
 use anyhow::Result;
-use cli_common::admin::Request;
 use cli_common::legacy_json::{self as fields, with_both_names};
-use serde::{Deserialize, Serialize};
 
 use crate::admin::target::Target;
 use crate::cli::ClusterArgs;
 
 /// Allows for 8 GB at 20 MB/s, with a margin.
 const TIMEOUT: Duration = Duration::from_secs(600);
-
-/// The snapshot that was written.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct SnapshotInfo {
-    /// The node's name.
-    pub(crate) node: String,
-    /// The index of the last log entry in the snapshot.
-    pub(crate) entry: u64,
-}
 
 /// Requests a snapshot.
 pub(crate) async fn run(client_args: &ClusterArgs) -> Result<()> {

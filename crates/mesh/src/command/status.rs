@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use admin_protocol::Request;
+use admin_protocol::status::{DataplaneStatus, MemberStatus, Status};
 use anyhow::{Result, bail};
-use cli_common::admin::status::{DataplaneStatus, MemberStatus, Status};
-use cli_common::admin::{Request, client};
 use cli_common::legacy_json::{self as fields, with_both_names};
 use cli_common::text::{printable, table};
 use diagnosis::applications::Verdict;
@@ -19,10 +19,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::ping::{millis, path_name};
 use super::verdicts;
-use crate::admin::api_probe::ApiProbes;
 use crate::admin::target::Target;
-use crate::check::problems::{self, Overview, ProblemOutput};
 use crate::cli::ClusterArgs;
+use admin_protocol::status::ApiProbes;
+use health_checks::problems::{self, Overview, ProblemOutput};
 
 /// Maximum number of indirect paths that are explained below the table.
 const REASONS_MAX: usize = 10;
@@ -108,12 +108,12 @@ pub(super) async fn failing_applications(target: &Target) -> Option<Vec<Verdict>
 }
 
 async fn wait_for_local_node(data_dir: &Path, seconds: u64) -> Result<Status> {
-    if !client::running(data_dir).await? {
+    if !admin_socket::running(data_dir).await? {
         eprintln!("mesh is not running at {}; waiting up to {seconds} s for it", data_dir.display());
     }
 
     let request = Request::Status { wait_seconds: Some(seconds) };
-    client::call_when_running(data_dir, &request, Duration::from_secs(seconds)).await
+    admin_socket::call_when_running(data_dir, &request, Duration::from_secs(seconds)).await
 }
 
 async fn local_status(target: &Target) -> Result<Status> {
@@ -213,7 +213,7 @@ fn render(
         ),
         format!("Health   {health}; run `mesh check` for details"),
     ];
-    if let Some(backups) = crate::check::backups::describe(status) {
+    if let Some(backups) = health_checks::backups::describe(status) {
         summary.insert(summary.len() - 1, format!("Backups  {backups}"));
     }
     if !only_here {

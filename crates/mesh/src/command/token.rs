@@ -1,9 +1,9 @@
 //! `mesh token create|generate|list|revoke`.
 
+use admin_protocol::Request;
 use anyhow::Result;
 use api_json::{Value, json};
 use clap::Subcommand;
-use cli_common::admin::Request;
 use cli_common::text::{Output, age, protect_output, table};
 use membership_core::token::{NEVER_EXPIRES, TokenRecord};
 use net_cluster::{BootstrapToken, Token};

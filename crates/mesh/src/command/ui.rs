@@ -1,8 +1,8 @@
 //! `mesh ui`.
 
+use admin_protocol::Request;
 use anyhow::Result;
 use api_json::json;
-use cli_common::admin::Request;
 use cli_common::legacy_json::{self as fields, with_both_names};
 use cli_common::text::age;
 

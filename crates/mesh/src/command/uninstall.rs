@@ -12,10 +12,10 @@ mod volumes;
 use std::io::{BufRead, IsTerminal, Write as _};
 use std::path::Path;
 
+use admin_protocol::Request;
+use admin_protocol::status::Status;
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use cli_common::admin::status::Status;
-use cli_common::admin::{Request, client};
 use cli_common::text::Output;
 use node_base::data_dir::DataDir;
 use node_base::data_dir::marker::NodeMarker;
@@ -100,7 +100,7 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
     let mut report = UninstallReport::new(args.output);
     if matches!(state, MemberState::Running { others: 1.., .. }) && !keeps_member {
         // The process ID comes from the admin socket, which the node closes once it has left.
-        let pid = client::process(&data_dir).await?;
+        let pid = admin_socket::process(&data_dir).await?;
         let name = leave::leave(&args.drain, args.delete_volume_data, &data_dir)
             .await
             .context("nothing was removed (--keep-member uninstalls without leaving, and keeps the volume data)")?;
@@ -147,8 +147,8 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
 /// Finds out whether this machine is a member: from the running node, or else from its files. If the number of other
 /// members is unknown, it assumes one.
 async fn member_state(data_dir: &Path) -> Result<MemberState> {
-    if client::running(data_dir).await? {
-        let status: Status = client::call(data_dir, &Request::Status { wait_seconds: None }).await?;
+    if admin_socket::running(data_dir).await? {
+        let status: Status = admin_socket::call(data_dir, &Request::Status { wait_seconds: None }).await?;
         return Ok(MemberState::Running { name: status.name, others: status.members.len().saturating_sub(1) });
     }
 

@@ -14,9 +14,10 @@ use std::time::Duration;
 
 use actors::boot::rollback;
 use actors::{Config, Node, Origin, StartError, StartMode};
+use admin_protocol::Request;
+use admin_protocol::status::Status;
+use admin_socket::SOCKET;
 use anyhow::{Context, Result, anyhow, bail};
-use cli_common::admin::status::Status;
-use cli_common::admin::{Request, SOCKET, client};
 use cli_common::text::Output;
 use membership::{duplicate, presence, removal};
 use net_pod::dataplane::LinkError;
@@ -34,7 +35,6 @@ use super::dataplane::OverlayMode;
 use super::join_token;
 use crate::admin;
 use crate::admin::server::ShutdownReason;
-use crate::check::State;
 use crate::check::gather::firewall;
 use crate::check::machine::nearest;
 use crate::cli::NodeArgs;
@@ -42,6 +42,7 @@ use crate::config;
 use crate::guard::{self, Guard};
 use crate::host_paths::HostPaths;
 use crate::systemd::Permanent;
+use health_checks::State;
 
 /// How long an already running node may take to return its name. After that, the error omits the name.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -125,12 +126,12 @@ fn ensure_writable(data_dir: &Path) -> Result<()> {
 
 /// Fails if a node is already running in this data directory.
 async fn ensure_not_running(data_dir: &Path) -> Result<()> {
-    if !client::running(data_dir).await? {
+    if !admin_socket::running(data_dir).await? {
         return Ok(());
     }
 
     let response: Result<Status> =
-        client::call_with_timeout(data_dir, &Request::Status { wait_seconds: None }, STATUS_TIMEOUT).await;
+        admin_socket::call_with_timeout(data_dir, &Request::Status { wait_seconds: None }, STATUS_TIMEOUT).await;
     let holder = response.map_or_else(|_| "a node".into(), |status| format!("node {}", status.name));
     bail!(
         "{} is in use: {holder} is already running there. Check it with `mesh status`, or stop it with `mesh \

@@ -9,12 +9,12 @@ mod plan;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use admin_protocol::Request;
+use admin_protocol::ping::PingResult;
+use admin_protocol::status::Status;
 use anyhow::{Context, Result, anyhow, bail};
 use api_json::json;
 use clap::Args;
-use cli_common::admin::Request;
-use cli_common::admin::ping::PingResult;
-use cli_common::admin::status::Status;
 use membership::upgrade::{Cordon, MemberState};
 use membership_core::Role;
 use tokio::time::{Instant, sleep};

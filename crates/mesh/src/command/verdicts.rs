@@ -3,7 +3,7 @@
 use cli_common::text::{printable, table};
 use diagnosis::applications::{State, Verdict};
 
-use crate::check::problems::serving;
+use health_checks::problems::serving;
 
 /// Maximum number of workloads in the table.
 const ROWS_MAX: usize = 50;

@@ -1,8 +1,8 @@
 //! `mesh version`: prints the release of this binary, and of the node that serves its commands.
 
+use admin_protocol::{NodeInfo, Request};
 use anyhow::{Context, Result};
 use apiserver::version::GIT_VERSION;
-use cli_common::admin::{NodeInfo, Request, client};
 use cli_common::text::printable;
 use serde::Serialize;
 
@@ -52,8 +52,8 @@ async fn server_version(args: &ClusterArgs) -> Result<Option<Version>> {
         None => return Ok(None),
         Some(Target::Remote(remote)) => remote.version().await?,
         Some(Target::Local(data_dir)) => {
-            let mut response = client::call::<NodeInfo>(&data_dir, &Request::NodeInfo).await;
-            if response.is_err() && client::running(&data_dir).await? {
+            let mut response = admin_socket::call::<NodeInfo>(&data_dir, &Request::NodeInfo).await;
+            if response.is_err() && admin_socket::running(&data_dir).await? {
                 response = response.ok().context("the node did not report its version; it may run 0.2.0 or earlier");
             }
             response?.version

@@ -5,10 +5,10 @@
 mod progress;
 mod render;
 
+use admin_protocol::Request;
 use anyhow::{Context, Result, bail};
 use api_json::json;
 use clap::{Args, Subcommand};
-use cli_common::admin::{Request, client};
 use cli_common::text::printable;
 use volume_core::{Acceptance, Action, RestoreOptions};
 use volume_manager::requests::adoption::Adoption;
@@ -254,7 +254,7 @@ async fn adopt(args: AdoptArgs) -> Result<()> {
 async fn unfence(args: &UnfenceArgs) -> Result<()> {
     let (namespace, name) = args.claim.split_once('/').unwrap_or((&args.namespace, &args.claim));
     let request = Request::UnfenceVolume { namespace: namespace.to_owned(), name: name.to_owned() };
-    client::call::<()>(&args.client_args.at.data_dir, &request).await?;
+    admin_socket::call::<()>(&args.client_args.at.data_dir, &request).await?;
 
     eprintln!(
         "warning: if the other nodes fail this volume over, it has two writers, and this node's copy is set aside when \

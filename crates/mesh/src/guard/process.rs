@@ -12,7 +12,6 @@ use std::{env, fs, io, thread};
 
 use actors::Config;
 use anyhow::{Context, Result};
-use cli_common::admin;
 use node_base::data_dir::state::MachineState;
 use progress::{HeartbeatFile, PERIOD, Process, Role};
 use serde::{Deserialize, Serialize};
@@ -140,7 +139,7 @@ fn needs_replacement(settings: &Settings, file: &HeartbeatFile) -> bool {
 
     // A successor without pods has another heartbeat file, and is found by its socket.
     let has_successor = file.read().keys().any(|process| process.role == Role::Control);
-    !has_successor && UnixStream::connect(settings.data_dir.join(admin::SOCKET)).is_err()
+    !has_successor && UnixStream::connect(settings.data_dir.join(admin_socket::SOCKET)).is_err()
 }
 
 /// Returns only on failure. The environment, working directory and output are already those of the control process.

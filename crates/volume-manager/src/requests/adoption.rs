@@ -1,27 +1,14 @@
 //! Adopts data that no record explains, and the repositories of earlier incarnations.
 
-use serde::{Deserialize, Serialize};
+pub use admin_protocol::volumes::Adoption;
 use supervisor::Error;
 use volume_core::ownership::Series;
 use volume_core::{Changes, Rejection};
 
-use super::{RequestError, Selector, VolumeStatus, change, load, select, status};
+use super::{RequestError, VolumeStatus, change, load, select, status};
 use crate::inventory::{Inventory, InventoryReader};
 use crate::records;
 use crate::survey::SurveyClient;
-
-/// The request of `mesh volume adopt`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Adoption {
-    /// The node that has the data.
-    pub node: String,
-    /// Its path, relative to that node's data directory.
-    pub path: String,
-    /// The claim that gets a directory.
-    pub into: Option<Selector>,
-    /// Whether to replace a volume that is in working order.
-    pub force: bool,
-}
 
 /// Adopts a directory or a repository, and returns the state of the volume that gets it.
 ///

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use admin_protocol::volumes::EvacuationRequest as Request;
 use net_cluster::rpc::{Handlers, Json};
 use net_cluster::{Endpoint, NodeId, declare_calls};
 use node_base::data_dir::DataDirError;
@@ -33,18 +34,6 @@ const MARK_RENEWAL: u64 = LEAVING_TIMEOUT / 4;
 declare_calls! {
     /// Returns the data that only the caller has, and can start moving it to other nodes.
     EVACUATE = Rpc 0x03a for Members: Json<Call> => Json<Result<Evacuation, String>>;
-}
-
-/// What a leaving node requests. It is sent as JSON, which may gain fields.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Request {
-    /// If set, starts moves and handovers. A move that failed after this revision is reported instead of repeated.
-    pub move_since: Option<u64>,
-    /// Whether to start handovers of backups even without moves.
-    pub hands_over: bool,
-    /// Whether to stop pods that no controller will recreate.
-    pub force: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

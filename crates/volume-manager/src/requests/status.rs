@@ -3,88 +3,17 @@
 pub(super) mod entries;
 pub(super) mod unmanaged;
 
+pub use admin_protocol::volumes::{Listing, Summary, VolumeStatus};
 use pki::recovery_key;
-use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tracing::debug;
-use volume_core::survey::{Item, Survey};
-use volume_core::{Acceptance, Cluster, Location, Record, STATE, Target, Topic, Vanished, describe};
+use volume_core::survey::Survey;
+use volume_core::{Cluster, Location, STATE, Target, Topic, Vanished, describe};
 
 use super::{Selector, is_voter, load, select};
 use crate::inventory::{Inventory, InventoryReader};
 use crate::node;
 use crate::survey::SurveyClient;
-
-/// The state of a volume.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct VolumeStatus {
-    /// The PersistentVolume's name, or `NODE:PATH` for unclaimed data.
-    pub name: String,
-    /// Its node, or `None` if it was deleted. It is empty if the PersistentVolume names no node.
-    pub node: Option<String>,
-    /// Its size in bytes.
-    pub capacity: u64,
-    /// What is wrong with it.
-    pub problems: Vec<String>,
-    /// Why Mesh could not recover it after the loss of its node.
-    pub unprotected: Option<String>,
-    /// Whether it would fail over if its node died now.
-    pub has_failover: bool,
-    /// Why a requested backup cannot run now.
-    pub obstacle: Option<String>,
-    /// Why a requested verification cannot run now.
-    pub verify_obstacle: Option<String>,
-    /// Why the action was rejected for this volume.
-    pub rejection: Option<String>,
-    /// The steps that `mesh volume accept` has run for this volume.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub accepted: Vec<Acceptance>,
-    /// For each of the record's targets, the repository as restic's `--repo` takes it.
-    pub repositories: Vec<String>,
-    /// The indexes of the targets that cannot be read now.
-    pub unavailable: Vec<usize>,
-    /// The indexes of the targets that belong to an earlier incarnation of the cluster.
-    pub inherited: Vec<usize>,
-    /// The handles of the snapshots that no VolumeSnapshotContent refers to.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub retained_snapshots: Vec<String>,
-    /// Set if this is not a volume, but data that no record explains.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub unclaimed: Option<Item>,
-    /// Its record.
-    #[serde(flatten)]
-    pub record: Record,
-}
-
-/// The result of `mesh volume list`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Listing {
-    /// The local volumes, followed by the unclaimed data and the other bound volumes.
-    pub volumes: Vec<VolumeStatus>,
-    /// A line for each reachable node whose disk could not be checked.
-    pub warnings: Vec<String>,
-}
-
-/// The part of `mesh status` about volumes and backups.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Summary {
-    /// When the cluster's state was last backed up, in Unix seconds.
-    pub last_state_backup: Option<i64>,
-    /// The number of local volumes.
-    pub volumes: usize,
-    /// The number of those that have a backup.
-    pub volumes_with_backup: usize,
-    /// The number of claims, on any kind of volume, that Mesh could not recover.
-    #[serde(default)]
-    pub unprotected_claims: usize,
-    /// What is wrong.
-    pub problems: Vec<String>,
-    /// Those of the problems that are about the volumes' data, and not about their backups.
-    #[serde(default)]
-    pub data_problems: Vec<String>,
-}
 
 /// Returns the summary, or `None` on a node that is not a voter.
 ///

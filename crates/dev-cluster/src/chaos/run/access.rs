@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use admin_protocol::Request;
+use admin_protocol::status::{MemberStatus, Status};
 use anyhow::{Context, Result};
 use chaos_checker::{Checker, Cluster, Lan, Machine, Problem, Settings};
-use cli_common::admin::Request;
-use cli_common::admin::status::{MemberStatus, Status};
 use membership_core::Role;
 use tokio::runtime::Handle;
 

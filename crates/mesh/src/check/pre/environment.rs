@@ -3,7 +3,7 @@
 use cli_common::text::age;
 
 use super::{Check, Host};
-use crate::check::{CheckResult, State, bytes, fail, ok, resources, sync, warn};
+use health_checks::{CheckResult, State, bytes, fail, ok, resources, sync, warn};
 
 /// Recommended free disk space of a node with pods, in bytes: enough for some images.
 const DISK_RECOMMENDED: u64 = 4 << 30;

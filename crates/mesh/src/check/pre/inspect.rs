@@ -10,8 +10,7 @@ use actors::Config;
 use container_runtime::HostReport;
 
 use super::Host;
-use crate::check::firewall::Firewall;
-use crate::check::machine::{self, Machine};
+use crate::check::machine;
 use crate::check::program::output_of;
 use crate::check::sync;
 
@@ -34,7 +33,7 @@ impl Host {
             inotify: number("/proc/sys/fs/inotify/max_user_instances").unwrap_or(0),
             forward_drops: output_of("nft", &["list", "chain", "ip", "filter", "FORWARD"])
                 .is_ok_and(|text| text.contains("policy drop")),
-            firewall: Firewall::detect(config, &usable.pods, &usable.services),
+            firewall: crate::check::firewall::detect(config, &usable.pods, &usable.services),
             ranges,
             device: device(&fs::read_to_string("/proc/net/route").unwrap_or_default())
                 .or_else(|| device_with(config.default_ipv6?)),
@@ -46,7 +45,7 @@ impl Host {
             clock_synced: clock_synced(),
             program_age: program_age().unwrap_or(0),
             syncs: sync::measure(machine::nearest(&config.data_dir)),
-            machine: Machine::read(&config.data_dir),
+            machine: crate::check::machine::read(&config.data_dir),
         }
     }
 

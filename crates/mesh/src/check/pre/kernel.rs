@@ -4,7 +4,7 @@ use container_runtime::HostPart;
 
 use super::inspect::version;
 use super::{Check, Host};
-use crate::check::{CheckResult, fail, ok, warn};
+use health_checks::{CheckResult, fail, ok, warn};
 
 /// The oldest tested kernel, which is that of Debian 11.
 const KERNEL_OLDEST: (u64, u64) = (5, 10);

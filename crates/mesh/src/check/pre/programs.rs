@@ -4,7 +4,7 @@ use container_runtime::HostPart;
 
 use super::inspect::version;
 use super::{Check, Host};
-use crate::check::{CheckResult, fail, ok};
+use health_checks::{CheckResult, fail, ok};
 
 /// The oldest supported containerd version.
 const CONTAINERD_OLDEST: (u64, u64) = (1, 6);

@@ -3,7 +3,7 @@
 use container_runtime::HostProblem;
 
 use super::*;
-use crate::check::State;
+use health_checks::State;
 
 /// Returns a host that passes every check.
 fn healthy() -> Host {

@@ -4,9 +4,9 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use admin_protocol::{KeyRequest, Request};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use cli_common::admin::{KeyRequest, Request};
 use pki::recovery_key::Generations;
 use serde::de::DeserializeOwned;
 use volume_data::key::{ParseKeyError, RecoveryKey};

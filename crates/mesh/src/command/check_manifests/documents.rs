@@ -94,7 +94,7 @@ fn is_manifest(document: &Value) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::State;
+    use health_checks::State;
 
     #[test]
     fn only_broken_manifests_fail() {

@@ -6,7 +6,7 @@ use cli_common::text::{printable, table};
 use import_core::{Finding, Severity};
 use serde::Serialize;
 
-use crate::check::State;
+use health_checks::State;
 
 /// The start of a variable that Flux, envsubst or a template engine replaces before the manifest is applied.
 const PLACEHOLDERS: [&str; 2] = ["${", "{{"];

@@ -9,9 +9,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use actors::{Config, StartMode};
+use admin_protocol::Request;
+use admin_protocol::status::Status;
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use cli_common::admin::status::Status;
-use cli_common::admin::{Request, client};
 use cli_common::text::Output;
 use membership_core::token::DEFAULT_TTL_SECONDS;
 use node_base::data_dir::state::{MachineState, Transition};
@@ -125,7 +125,10 @@ impl Change {
 
         if !NODE_UNIT.is_active() {
             super::ensure_not_running(data_dir()).await?;
-        } else if self.transition == Transition::Resume && self.edit.is_none() && client::running(data_dir()).await? {
+        } else if self.transition == Transition::Resume
+            && self.edit.is_none()
+            && admin_socket::running(data_dir()).await?
+        {
             self.enable()?;
             let origin = if is_join { MemberOrigin::Member } else { MemberOrigin::Running };
             return welcome(status(Duration::ZERO).await?, origin).await;
@@ -278,7 +281,7 @@ async fn wait_until_ready() -> Result<Status> {
 }
 
 async fn status(wait: Duration) -> Result<Status> {
-    client::call(data_dir(), &Request::Status { wait_seconds: Some(wait.as_secs()) }).await
+    admin_socket::call(data_dir(), &Request::Status { wait_seconds: Some(wait.as_secs()) }).await
 }
 
 async fn welcome(status: Status, origin: MemberOrigin) -> Result<Welcome> {
@@ -289,7 +292,7 @@ async fn welcome(status: Status, origin: MemberOrigin) -> Result<Welcome> {
     let mut join = None;
     if origin == MemberOrigin::Bootstrapped {
         let request = Request::CreateToken { ttl_seconds: DEFAULT_TTL_SECONDS, once: false };
-        let created = client::call::<String>(data_dir(), &request).await;
+        let created = admin_socket::call::<String>(data_dir(), &request).await;
         let line = created.context("the cluster was created, but no join token; run `mesh token create`")?;
         join = Some(format!("{line} --service"));
     }

@@ -2,8 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use monitoring::network_map::PathSummary;
-use net_cluster::router::Path;
+use membership_types::path::Path;
 use serde::{Deserialize, Serialize};
 
 /// The result of pinging one member.
@@ -47,3 +46,32 @@ pub struct PingPath {
 
 /// The round-trip time in microseconds, or an error message.
 pub type RoundTrip = std::result::Result<u64, String>;
+
+/// How a path carries its traffic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum PathKind {
+    /// Over UDP, straight to the member.
+    #[default]
+    Direct,
+    /// Over TCP, straight to the member.
+    Tcp,
+    /// Through a relay.
+    Relay,
+    /// The path has stopped working, and there is no other.
+    Down,
+}
+
+/// A path as users see it. The default is a direct path that has not been measured.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PathSummary {
+    /// The kind of path.
+    pub via: PathKind,
+    /// The relay's name.
+    pub relay: Option<String>,
+    /// The round-trip time, in microseconds.
+    pub round_trip_micros: Option<u64>,
+    /// Why the path is not direct.
+    pub reason: Option<String>,
+}

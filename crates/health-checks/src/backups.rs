@@ -1,8 +1,9 @@
 //! The check of scheduled backups.
 
-use cli_common::admin::status::Status;
+use admin_protocol::status::Status;
 use cli_common::text::printable;
-use node_base::handles::problems::{BACKUPS, groups};
+use health_types::groups;
+use health_types::problem::BACKUPS;
 
 use super::diagnostics::Diagnostics;
 use super::{CheckResult, ok, problems, warn};
@@ -39,7 +40,7 @@ pub(super) fn evaluate(diagnostics: &Diagnostics) -> Option<CheckResult> {
 }
 
 /// Summarizes the backups in one line. Returns `None` while there are neither backups nor volumes.
-pub(crate) fn describe(status: &Status) -> Option<String> {
+pub fn describe(status: &Status) -> Option<String> {
     let summary = status.backups.as_ref()?;
     if summary.volumes == 0 && summary.unprotected_claims == 0 && summary.last_state_backup.is_none() {
         return None;

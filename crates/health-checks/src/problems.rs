@@ -1,16 +1,16 @@
 //! Presents the cluster's list of problems in `mesh status` and `mesh check`.
 
 use cli_common::text::{printable, table};
-use diagnosis::applications::{self, State, Verdict};
-use node_base::handles::problems::groups::{self, ProblemGroup};
-use node_base::handles::problems::{APPLICATION, CLUSTER, Problem, Severity};
+use health_types::groups::{self, ProblemGroup};
+use health_types::problem::{APPLICATION, CLUSTER, Problem, Severity};
+use health_types::verdict::{State, Verdict, as_problems};
 use serde::Serialize;
 
 use super::diagnostics::Diagnostics;
 use super::{Check, CheckResult, fail, ok, warn};
 
 /// The name of the check that stands for the whole list.
-pub(crate) const NAME: &str = "problems";
+pub const NAME: &str = "problems";
 
 /// Maximum number of consequences that are printed for one cause.
 const CONSEQUENCES_MAX: usize = 30;
@@ -19,7 +19,7 @@ pub(super) const CHECKS: &[Check<Diagnostics>] = &[Check { name: NAME, evaluate 
 
 /// A problem in JSON output. It also has the field names of release 0.1.0.
 #[derive(Serialize)]
-pub(crate) struct ProblemOutput<'a> {
+pub struct ProblemOutput<'a> {
     #[serde(flatten)]
     problem: &'a Problem,
     figure: &'a str,
@@ -27,42 +27,45 @@ pub(crate) struct ProblemOutput<'a> {
 }
 
 impl<'a> ProblemOutput<'a> {
-    pub(crate) fn of_all(problems: &'a [Problem]) -> Vec<Self> {
+    /// Adds the old field names to each problem.
+    pub fn of_all(problems: &'a [Problem]) -> Vec<Self> {
         let output = |problem: &'a Problem| Self { problem, figure: &problem.message, remedy: &problem.suggested_fix };
         problems.iter().map(output).collect()
     }
 }
 
 /// Returns the entry that replaces the list if the node does not provide it.
-pub(crate) fn unknown(node: &str) -> Problem {
+pub fn unknown(node: &str) -> Problem {
     let fix = format!("restart mesh on {node}, so that it runs the installed release");
     Problem::warn(NAME, "the running node did not list the cluster's problems", fix).on(node)
 }
 
 /// The cluster's problems together with the failing workloads, which may be their consequences.
-pub(crate) struct Overview<'a> {
+pub struct Overview<'a> {
     problems: Vec<Problem>,
     verdicts: &'a [Verdict],
 }
 
 impl<'a> Overview<'a> {
-    pub(crate) fn new(listed: &[Problem], verdicts: &'a [Verdict]) -> Self {
+    /// Combines the cluster's list with the workloads' verdicts.
+    pub fn new(listed: &[Problem], verdicts: &'a [Verdict]) -> Self {
         Self { problems: listed.iter().cloned().chain(verdicts.iter().filter_map(as_problem)).collect(), verdicts }
     }
 
-    pub(crate) fn of(diagnostics: &'a Diagnostics) -> Self {
+    /// Returns the overview of what a node has reported.
+    pub fn of(diagnostics: &'a Diagnostics) -> Self {
         Self::new(diagnostics.problems.as_deref().unwrap_or_default(), &diagnostics.applications)
     }
 
     /// Returns the cluster's problems by cause. A workload that fails by itself is not one of them.
-    pub(crate) fn groups(&self) -> Vec<ProblemGroup<'_>> {
+    pub fn groups(&self) -> Vec<ProblemGroup<'_>> {
         let mut groups = groups::by_cause(&self.problems, self.verdicts);
         groups.retain(|group| group.cause.name != APPLICATION);
         groups
     }
 
     /// Returns the workloads that are in no group.
-    pub(crate) fn other_workloads(&self) -> Vec<Verdict> {
+    pub fn other_workloads(&self) -> Vec<Verdict> {
         let groups = self.groups();
         let is_explained = |verdict: &Verdict| {
             let id = verdict.id.to_string();
@@ -75,20 +78,20 @@ impl<'a> Overview<'a> {
 
 /// A workload that is listed below its cause has no row in the table of workloads, so its message has the count.
 fn as_problem(verdict: &Verdict) -> Option<Problem> {
-    let mut problem = applications::as_problems(std::slice::from_ref(verdict)).pop()?;
+    let mut problem = as_problems(std::slice::from_ref(verdict)).pop()?;
     problem.message = format!("{} {} serving: {}", verdict.id, serving(verdict), verdict.cause.as_ref()?.message);
     Some(problem)
 }
 
 /// Returns how many of a workload's pods serve, as in `2/3`.
-pub(crate) fn serving(verdict: &Verdict) -> String {
+pub fn serving(verdict: &Verdict) -> String {
     // The pods of a workload that is down may be fine, but then its Service or Ingress brings them no client.
     let serving = if verdict.state == State::Down { 0 } else { verdict.serving };
     format!("{serving}/{}", verdict.desired)
 }
 
 /// Counts the causes, as in `2 problems`.
-pub(crate) fn count(groups: &[ProblemGroup<'_>]) -> String {
+pub fn count(groups: &[ProblemGroup<'_>]) -> String {
     match groups.len() {
         1 => "1 problem".to_owned(),
         many => format!("{many} problems"),
@@ -96,7 +99,7 @@ pub(crate) fn count(groups: &[ProblemGroup<'_>]) -> String {
 }
 
 /// Renders a table with one entry per cause, followed by its consequences and its next steps.
-pub(crate) fn render(groups: &[ProblemGroup<'_>]) -> String {
+pub fn render(groups: &[ProblemGroup<'_>]) -> String {
     let mut rows = Vec::new();
     for group in groups {
         let state = if group.state == Severity::Fail { "FAIL" } else { "warn" };

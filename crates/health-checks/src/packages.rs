@@ -16,7 +16,7 @@ const OTHERS: [(&str, &str); 3] = [
 const NAMES: [(&str, &str); 2] = [("linux-image-amd64", "kernel"), ("iproute2", "iproute")];
 
 /// Rewrites a suggested fix for this machine's package manager.
-pub(super) fn native(fix: String) -> String {
+pub fn native(fix: String) -> String {
     let exists = |program: &str| Path::new(program).exists();
     if exists("/usr/bin/apt-get") {
         return fix;

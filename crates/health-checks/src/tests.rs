@@ -1,7 +1,7 @@
 //! Tests each check of a running node on diagnostics that have exactly one defect.
 
 use api_json::{Value, json};
-use node_base::handles::problems::{CLUSTER, Problem};
+use health_types::problem::{CLUSTER, Problem};
 
 use super::*;
 

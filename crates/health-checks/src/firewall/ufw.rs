@@ -1,17 +1,12 @@
 //! Reads the table that `ufw status verbose` prints.
 
-use super::{QueryTimedOut, lists_port, query};
+use super::lists_port;
 
 /// One row of the table.
 struct Rule<'a> {
     to: &'a str,
     from: &'a str,
     allows: bool,
-}
-
-/// Returns the status, or `None` unless ufw is active.
-pub(super) fn status() -> Result<Option<String>, QueryTimedOut> {
-    Ok(query("ufw", &["status", "verbose"])?.filter(|text| text.contains("Status: active")))
 }
 
 /// Returns the rules of the direction `IN` or `FWD`, in the order in which they apply.

@@ -1,9 +1,10 @@
-//! The client side of the admin socket.
+//! Sends admin requests to the node on this machine, through its Unix socket.
 
 use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
+use admin_protocol::{AdminResponse, RESPONSE_TIMEOUT, Request};
 use anyhow::{Context, Result, anyhow, bail};
 use net_cluster::Channel;
 use node_base::data_dir::state::MachineState;
@@ -12,10 +13,8 @@ use serde::de::DeserializeOwned;
 use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{AdminResponse, Request, SOCKET};
-
-/// How long to wait for a response. Sized for the slowest request, which is leaving the cluster.
-pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// File name of the admin socket in the data directory.
+pub const SOCKET: &str = "mesh.sock";
 
 /// How often to poll for the socket of a node that is still starting. There is no event to wait for.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -1,9 +1,9 @@
 //! Checks of consensus: quorum, replication, member reachability, clocks and certificates.
 
-use cli_common::admin::status::Status;
+use admin_protocol::status::Status;
 use cli_common::text::age;
 use health_types::problem::NO_QUORUM_FIX;
-use membership_core::Role;
+use membership_types::id::Role;
 
 use super::diagnostics::Diagnostics;
 use super::{Check, CheckResult, Limits, bytes, fail, high, ok, warn};

@@ -3,20 +3,28 @@
 //! They arrive through the admin socket, through the API, or from another member (ADR 147). Each exchange carries one
 //! JSON [`Request`] and one JSON response. Both cross releases, so variants and fields are only added.
 
-pub mod client;
+pub mod access;
+pub mod members;
+mod operation;
 pub mod ping;
+pub mod responses;
 pub mod status;
+pub mod trace;
+pub mod volumes;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
-use container_runtime::pushed::Digest;
-use membership::drain;
 use serde::{Deserialize, Serialize};
-use volume_manager::requests::adoption::Adoption;
-use volume_manager::requests::{Selector, evacuation};
+use sha2::{Digest, Sha256};
 
-/// File name of the admin socket in the data directory.
-pub const SOCKET: &str = "mesh.sock";
+use self::members::DrainOptions;
+pub use self::operation::Operation;
+pub use self::responses::{Down, Image, NodeInfo};
+use self::volumes::{Adoption, EvacuationRequest, Selector};
+
+/// How long to wait for a response. Sized for the slowest request, which is leaving the cluster.
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request from a CLI command to a node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -105,12 +113,12 @@ pub enum Request {
     /// Makes one attempt to move this node's volumes to other nodes.
     Evacuate {
         /// Whether and how to move them.
-        request: evacuation::Request,
+        request: EvacuationRequest,
         /// The options of the drain that follows. The node is cordoned first.
-        options: drain::Options,
+        options: DrainOptions,
     },
     /// Lists or acts on local volumes, or on the backups of the cluster's state.
-    Volumes(Selector, volume_core::Action),
+    Volumes(Selector, volume_types::action::Action),
     /// Lets a volume's pods run on this node without a lease.
     UnfenceVolume {
         /// The claim's namespace.
@@ -133,14 +141,14 @@ pub enum Request {
     /// Makes one attempt to evict this node's pods.
     Drain {
         /// Which pods may be evicted despite losing data or not being recreated.
-        options: drain::Options,
+        options: DrainOptions,
     },
     /// Makes one attempt to evict another member's pods.
     DrainMember {
         /// The member's name.
         node: String,
         /// Which pods may be evicted despite losing data or not being recreated.
-        options: drain::Options,
+        options: DrainOptions,
     },
     /// Marks a member as schedulable again.
     Uncordon {
@@ -281,47 +289,7 @@ impl From<Adoption> for ReportedAdoption {
 
 /// Returns the digest that stands for a path in a [`ReportedAdoption`].
 pub fn path_digest(path: &str) -> String {
-    Digest::of(path.as_bytes()).to_string()
-}
-
-/// The response to [`Request::NodeInfo`].
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct NodeInfo {
-    /// The Kubernetes version, followed by the Mesh release.
-    pub version: String,
-    /// The URL of the API on this node.
-    pub api_url: String,
-}
-
-/// The response to [`Request::Down`].
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Down {
-    /// The node's name.
-    pub name: String,
-    /// The ID of the process that is about to exit.
-    pub pid: u32,
-    /// The state directory, which holds the data plane's socket.
-    pub state_dir: PathBuf,
-}
-
-/// An image, as `mesh image` prints it.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Image {
-    /// The fully qualified reference.
-    pub reference: String,
-    /// The manifest digest.
-    pub digest: String,
-    /// The total size of the stored layers.
-    pub size_bytes: u64,
-}
-
-impl From<container_runtime::Image> for Image {
-    fn from(image: container_runtime::Image) -> Self {
-        Self { reference: image.reference, digest: image.digest, size_bytes: image.size }
-    }
+    format!("sha256:{}", container_types::hex(&Sha256::digest(path)))
 }
 
 /// The response to a request: a JSON value, or an error message for the user.

@@ -1,7 +1,6 @@
 //! Checks of the machine's resources: disk latency, disk space, memory and open files.
 
-use super::diagnostics::Diagnostics;
-use super::machine::Machine;
+use super::diagnostics::{Diagnostics, Machine};
 use super::{Check, CheckResult, Limits, bytes, high, low, sync};
 
 /// Thresholds for free space on the data directory's file system, in percent. The kubelet evicts pods below 10%.
@@ -24,7 +23,7 @@ pub(super) const CHECKS: &[Check<Diagnostics>] = &[
 ];
 
 /// Checks free disk space. Also used as a preflight check.
-pub(super) fn space(machine: &Machine) -> Option<CheckResult> {
+pub fn space(machine: &Machine) -> Option<CheckResult> {
     let percent = (machine.disk_free * 100).checked_div(machine.disk_total)?;
     let message = format!("{} free of {}", bytes(machine.disk_free), bytes(machine.disk_total));
     low(
@@ -37,7 +36,7 @@ pub(super) fn space(machine: &Machine) -> Option<CheckResult> {
 }
 
 /// Checks available memory. Also used as a preflight check.
-pub(super) fn memory(machine: &Machine) -> Option<CheckResult> {
+pub fn memory(machine: &Machine) -> Option<CheckResult> {
     let percent = (machine.memory_free * 100).checked_div(machine.memory_total)?;
     let message = format!("{} available of {}", bytes(machine.memory_free), bytes(machine.memory_total));
     low(

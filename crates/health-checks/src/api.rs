@@ -3,7 +3,7 @@
 use super::consensus::{START_VOTERS_FIX, lacks_quorum};
 use super::diagnostics::Diagnostics;
 use super::{Check, CheckResult, fail, ok, warn};
-use crate::admin::api_probe::ApiProbes;
+use admin_protocol::status::ApiProbes;
 
 /// Maximum number of members named in the message. `mesh status -o json` lists all of them.
 const NAMED_MAX: usize = 5;

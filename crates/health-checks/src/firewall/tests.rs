@@ -2,7 +2,7 @@
 
 use super::FirewallManager::{Firewalld, Ufw};
 use super::*;
-use crate::check::State;
+use crate::State;
 
 /// The rules that every node needs.
 const UFW: &str = "7443:7444/udp ALLOW IN Anywhere\n6443 ALLOW Anywhere\n\
@@ -105,7 +105,7 @@ fn reports_blocked_ingress_ports() {
              forward-ports: 443/tcp\n"
         );
         let firewall = Firewall { pods: Vec::new(), ..firewall(Firewalld, &open_ports(&zone)) };
-        firewall.with_ingress([80, 443], true).evaluate().unwrap()
+        firewall.with_ingress([80, 443], Some(7445)).evaluate().unwrap()
     };
 
     let blocked = evaluate("default", "http kube-apiserver ssh");

@@ -1,7 +1,7 @@
 //! Checks of what pods depend on: the data plane, the overlay network, DNS and containerd.
 
-use cli_common::admin::status::DataplaneStatus::{Down, Up};
-use cli_common::admin::status::Status;
+use admin_protocol::status::DataplaneStatus::{Down, Up};
+use admin_protocol::status::Status;
 
 use super::diagnostics::Diagnostics;
 use super::{Check, CheckResult, Limits, fail, high, ok, warn};

@@ -1,14 +1,16 @@
-//! The response to [`Request::Status`](super::Request::Status).
+//! The responses that `mesh status` prints.
 
 use std::net::SocketAddr;
 
-use container_runtime::HostReport;
-use membership_core::reachability::Reachability;
-use membership_core::{NodeId, Role};
-use monitoring::network_map::PathSummary;
-use node_base::handles::RouteProblems;
+use container_types::HostReport;
+use health_types::actor::Observation;
+use health_types::routes::RouteProblems;
+use membership_types::id::{NodeId, Role};
+use membership_types::reachability::Reachability;
 use serde::{Deserialize, Serialize};
-use volume_manager::requests::Summary;
+
+use crate::ping::PathSummary;
+use crate::volumes::Summary;
 
 /// The status of one node and its view of the cluster.
 #[derive(Debug, Serialize, Deserialize)]
@@ -112,7 +114,7 @@ impl MemberStatus {
 #[serde(rename_all = "camelCase")]
 pub enum DataplaneStatus {
     /// The data plane is running.
-    Up(net_pod::dataplane::Status),
+    Up(health_types::dataplane::Status),
     /// The data plane did not respond. Holds the error message.
     Down(String),
 }
@@ -127,4 +129,42 @@ impl Status {
     pub fn reachable_count(&self) -> usize {
         self.members.iter().filter(|member| member.reachable).count()
     }
+}
+
+/// The results of one round.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ApiProbes {
+    /// How many members served the read.
+    pub serving: usize,
+    /// How many members responded with 401, because anonymous access to `/readyz` is off. Their address and certificate
+    /// are right, but the probe says nothing about their quorum.
+    #[serde(default)]
+    pub unauthorized: usize,
+    /// The members that did not serve the read, by name.
+    pub failing: Vec<ApiFailure>,
+    /// How many probes did not finish before the round's deadline.
+    pub unfinished: usize,
+}
+
+/// A member that does not serve the API.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ApiFailure {
+    /// The member's name.
+    pub name: String,
+    /// The address and the error.
+    pub error: String,
+}
+
+/// The actors of one node.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ActorTree {
+    /// The actors of the control process.
+    pub control: Vec<Observation>,
+    /// Empty if the node runs no pods, or with `dataplane_error`.
+    pub dataplane: Vec<Observation>,
+    /// Why the data plane's actors are missing.
+    pub dataplane_error: Option<String>,
 }

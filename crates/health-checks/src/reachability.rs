@@ -1,7 +1,7 @@
 //! Checks for clusters that span NATs and firewalls: this node's kind of NAT, and the cluster's relays.
 
-use cli_common::admin::status::{MemberStatus, Status};
-use membership_core::reachability::Barrier;
+use admin_protocol::status::{MemberStatus, Status};
+use membership_types::reachability::Barrier;
 
 use super::diagnostics::Diagnostics;
 use super::{Check, CheckResult, fail, ok, warn};

@@ -4,13 +4,13 @@
 
 #![deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
 
-use apiserver::node_client::admin::Operation;
-use cli_common::admin::{KeyRequest, Request};
-use volume_core::Action;
+use volume_types::action::Action;
+
+use crate::{KeyRequest, Operation, Request};
 
 /// The ways in which a request may arrive. The admin socket accepts every request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Access {
+pub enum Access {
     /// The request acts on this machine or names a path on it.
     SocketOnly,
     /// The node that receives the request serves it. Through the API, that is a voter.
@@ -21,7 +21,7 @@ pub(super) enum Access {
 
 /// What a request would do to a cluster that the user did not mean.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Effect {
+pub enum Effect {
     /// It changes nothing, and returns no secret.
     Reads,
     /// It returns a secret or adds something, and everything keeps working.
@@ -31,7 +31,8 @@ pub(super) enum Effect {
 }
 
 impl Access {
-    pub(super) fn of(request: &Request) -> Self {
+    /// Returns how a request may arrive.
+    pub fn of(request: &Request) -> Self {
         use Access::{Cluster, Node, SocketOnly};
         use Effect::{Adds, Disrupts, Reads};
 
@@ -96,14 +97,15 @@ impl Access {
     }
 
     /// Returns the operation and effect of a request that the API accepts.
-    pub(super) fn through_api(self) -> Option<(Operation, Effect)> {
+    pub fn through_api(self) -> Option<(Operation, Effect)> {
         match self {
             Self::SocketOnly => None,
             Self::Node(operation, effect) | Self::Cluster(operation, effect) => Some((operation, effect)),
         }
     }
 
-    pub(super) fn needs_voter(self) -> bool {
+    /// Returns whether other members forward the request to a voter.
+    pub fn needs_voter(self) -> bool {
         matches!(self, Self::Cluster(..))
     }
 }

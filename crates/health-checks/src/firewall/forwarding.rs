@@ -9,21 +9,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::{ALL_PORTS, Firewall, FirewallManager, QueryTimedOut, query, ufw};
+use super::{ALL_PORTS, Firewall, FirewallManager, ufw};
 
-const UFW_RULES_V4: &str = "/etc/ufw/before.rules";
-const UFW_RULES_V6: &str = "/etc/ufw/before6.rules";
+/// ufw's file of raw IPv4 rules.
+pub const UFW_RULES_V4: &str = "/etc/ufw/before.rules";
+/// ufw's file of raw IPv6 rules.
+pub const UFW_RULES_V6: &str = "/etc/ufw/before6.rules";
 
 /// The state that decides which Services are reachable through the firewall.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Forwarding {
+pub struct Forwarding {
     /// The manager's raw rules that use conntrack.
-    pub(super) rules: Vec<String>,
+    pub rules: Vec<String>,
     /// The Service CIDRs.
-    pub(super) services: Vec<IpNet>,
+    pub services: Vec<IpNet>,
     /// The Services and pods on each port, such as `5432/tcp`.
-    pub(super) published: BTreeMap<String, Vec<String>>,
+    pub published: BTreeMap<String, Vec<String>>,
 }
 
 /// What is wrong, as phrases whose subject is the firewall, and the commands that fix it.
@@ -34,20 +36,6 @@ pub(super) struct Advice {
 }
 
 impl Forwarding {
-    pub(super) fn read(manager: FirewallManager, services: &[IpNet]) -> Result<Self, QueryTimedOut> {
-        let text = match manager {
-            FirewallManager::Ufw => {
-                [UFW_RULES_V4, UFW_RULES_V6].map(|path| std::fs::read_to_string(path).unwrap_or_default()).join("\n")
-            }
-            FirewallManager::Firewalld => query("firewall-cmd", &["--direct", "--get-all-rules"])?.unwrap_or_default(),
-        };
-
-        let rules = text.lines().map(str::trim).filter(|line| line.contains("conntrack") && !line.starts_with('#'));
-        // firewalld quotes the negation.
-        let rules = rules.map(|rule| rule.replace('\'', "")).collect();
-        Ok(Self { rules, services: services.to_vec(), published: BTreeMap::new() })
-    }
-
     /// Returns the ports that a rule forwards for at least some clients.
     fn accepted_ports(&self) -> BTreeSet<String> {
         let port = |rule: &String| {

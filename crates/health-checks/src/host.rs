@@ -1,7 +1,7 @@
 //! Turns the kubelet's host checks into results, so that `mesh check` agrees with the Node's Ready condition.
 
-use container_runtime::{HostPart, HostProblem, HostReport};
-use health::host::CHECK_NAMES;
+use container_types::{HostPart, HostProblem, HostReport};
+use health_types::host::CHECK_NAMES;
 
 use super::packages::native;
 use super::{CheckResult, Finding, fail, ok, warn};
@@ -12,7 +12,7 @@ pub(super) fn findings(report: &HostReport) -> impl Iterator<Item = Finding> {
 }
 
 /// Returns the result for one part, or `None` if it was not tried.
-pub(super) fn evaluate(report: &HostReport, part: HostPart) -> Option<CheckResult> {
+pub fn evaluate(report: &HostReport, part: HostPart) -> Option<CheckResult> {
     if report.untested.contains(&part) {
         return None;
     }
