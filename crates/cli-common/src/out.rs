@@ -40,7 +40,10 @@ pub fn is_broken() -> bool {
     FAILURE.get().is_some()
 }
 
-/// Returns the first write error, unless that was a closed pipe.
-pub fn failure() -> Option<&'static std::io::Error> {
-    FAILURE.get().filter(|error| error.kind() != ErrorKind::BrokenPipe)
+/// Fails if a write has failed, unless that was because of a closed pipe.
+pub fn ensure_written() -> anyhow::Result<()> {
+    match FAILURE.get().filter(|error| error.kind() != ErrorKind::BrokenPipe) {
+        Some(error) => anyhow::bail!("failed to write to standard output: {error}"),
+        None => Ok(()),
+    }
 }

@@ -1,10 +1,12 @@
 //! Lets a command finish its work when the user interrupts it.
 
 use anyhow::Result;
-use tokio::signal::unix::{SignalKind, signal};
 
 /// Returns a future that completes on SIGINT or SIGTERM.
+#[cfg(unix)]
 pub fn interruption() -> Result<impl Future<Output = ()>> {
+    use tokio::signal::unix::{SignalKind, signal};
+
     let mut interrupted = signal(SignalKind::interrupt())?;
     let mut terminated = signal(SignalKind::terminate())?;
 
@@ -13,5 +15,15 @@ pub fn interruption() -> Result<impl Future<Output = ()>> {
             _ = interrupted.recv() => {}
             _ = terminated.recv() => {}
         }
+    })
+}
+
+/// Returns a future that completes on Ctrl-C.
+#[cfg(windows)]
+pub fn interruption() -> Result<impl Future<Output = ()>> {
+    let mut interrupted = tokio::signal::windows::ctrl_c()?;
+
+    Ok(async move {
+        interrupted.recv().await;
     })
 }

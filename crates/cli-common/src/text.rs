@@ -1,10 +1,7 @@
 //! Output formats, tables, colors and durations for the commands.
 
 use std::fmt::Display;
-use std::fs::{File, Permissions};
 use std::io::{self, IsTerminal};
-use std::os::fd::AsFd;
-use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
@@ -37,6 +34,22 @@ impl Output {
     }
 }
 
+/// Prints the error with which a command has failed.
+pub fn print_error(error: &anyhow::Error) {
+    eprintln!("error: {}", printable(&chain(error)));
+}
+
+/// Formats an error with its causes, skipping any cause that the text already contains.
+pub fn chain(error: &anyhow::Error) -> String {
+    let mut text = String::new();
+    for cause in error.chain().map(ToString::to_string) {
+        if !text.contains(&cause) {
+            text = if text.is_empty() { cause } else { format!("{text}: {cause}") };
+        }
+    }
+    text
+}
+
 /// Prepares standard output for a secret, or warns that it cannot.
 pub fn protect_output() {
     if let Err(error) = make_output_private() {
@@ -45,7 +58,12 @@ pub fn protect_output() {
 }
 
 /// If standard output is a file that everyone can read, as a shell's `>` usually creates it, leaves it to its owner.
+#[cfg(unix)]
 fn make_output_private() -> io::Result<()> {
+    use std::fs::{File, Permissions};
+    use std::os::fd::AsFd;
+    use std::os::unix::fs::PermissionsExt;
+
     const READABLE_BY_OTHERS: u32 = 0o004;
 
     let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
@@ -53,6 +71,12 @@ fn make_output_private() -> io::Result<()> {
     if metadata.is_file() && metadata.permissions().mode() & READABLE_BY_OTHERS != 0 {
         output.set_permissions(Permissions::from_mode(0o600))?;
     }
+    Ok(())
+}
+
+/// On Windows, a file inherits the permissions of its directory, and those in a user's profile are private.
+#[cfg(windows)]
+fn make_output_private() -> io::Result<()> {
     Ok(())
 }
 
@@ -79,6 +103,8 @@ pub fn colours() -> bool {
     std::io::stdout().is_terminal()
         && variable("NO_COLOR").is_none()
         && variable("TERM").is_none_or(|term| term != "dumb")
+        // An older Windows console prints escape sequences unless they are enabled.
+        && anstyle_query::windows::enable_ansi_colors().unwrap_or(true)
 }
 
 /// Wraps text in the ECMA-48 escape sequence for a color.

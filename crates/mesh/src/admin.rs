@@ -1,4 +1,4 @@
-//! Serves the requests of CLI commands, and chooses the node to which a command sends them.
+//! Serves the requests of CLI commands.
 //!
 //! [`admin_protocol`] defines the requests. They arrive through the admin socket, through the API, or from another
 //! member (ADR 147).
@@ -17,16 +17,15 @@ mod forward;
 mod images;
 mod issuance;
 mod leave;
+pub(crate) mod local;
 mod paths;
 pub(crate) mod ping;
 mod pod_ranges;
 mod raft;
-pub(crate) mod remote;
 pub(crate) mod revocation;
 mod secrets;
 pub(crate) mod server;
 pub(crate) mod status;
-pub(crate) mod target;
 mod tokens;
 mod volumes;
 

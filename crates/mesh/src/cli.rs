@@ -2,22 +2,20 @@
 
 #[cfg(test)]
 mod dangerous;
-mod help;
-pub(crate) mod image;
 pub(crate) mod import;
 #[cfg(test)]
 mod json_support;
 #[cfg(test)]
 mod manual;
-pub(crate) mod target;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use cli_common::text::Output;
-
-use self::target::{KubeconfigArgs, TargetArgs};
+pub(crate) use kubectl_mesh::args::{ClientArgs, ClusterArgs, DataDirArgs, KubeconfigArgs, TargetArgs};
+use kubectl_mesh::command::backup::SaveArgs;
+use kubectl_mesh::help;
 
 /// A quick start, printed at the end of `mesh --help`.
 const FIRST_STEPS: &str = "\
@@ -88,93 +86,15 @@ pub(crate) enum Command {
         #[command(flatten)]
         node: NodeArgs,
     },
-    /// Create, list and revoke join tokens
-    #[command(subcommand)]
-    Token(crate::command::token::TokenCommand),
-    /// Add and list the IP ranges from which nodes' pod CIDRs are allocated
-    #[command(subcommand)]
-    PodRange(crate::command::pod_range::PodRangeCommand),
-    /// Show the status of this node and of the cluster's members
-    Status {
-        /// Wait up to this many seconds for the node to become ready (60 if no value is given). Exits with 1 on timeout
-        #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "60")]
-        wait: Option<u64>,
-        /// Show this node's actors instead, with their queue lengths and restarts
-        #[arg(long, conflicts_with = "wait")]
-        actors: bool,
-        #[command(flatten)]
-        client_args: ClusterArgs,
-    },
-    /// Print a kubeconfig for the cluster administrator or for another user
-    Kubeconfig {
-        /// API server URL to write into the kubeconfig [default: the cluster's stable address, or else a node's]
-        #[arg(long, value_name = "https://HOST:PORT")]
-        server: Option<String>,
-        #[command(flatten)]
-        holder: IdentityArgs,
-        #[command(flatten)]
-        client_args: ClusterArgs,
-    },
-    /// Print a URL that signs you in to the dashboard with your own identity
-    Ui {
-        /// API server URL to use in the link [default: the kubeconfig's, or the cluster's stable address, or else a node's]
-        #[arg(long, value_name = "https://HOST:PORT")]
-        server: Option<String>,
-        /// How long the link is valid, such as 30m, 24h or 7d. The minimum is 10m
-        #[arg(long, default_value = "8h", value_parser = cli_common::text::seconds)]
-        ttl: i64,
-        #[command(flatten)]
-        client_args: ClusterArgs,
-    },
-    /// Search and follow container logs across all nodes, including those of deleted pods
-    Logs(crate::command::logs::LogsArgs),
-    /// List events, including those of deleted objects. Events are retained for 15 days by default
-    Events(crate::command::events::EventsArgs),
-    /// Search the API audit logs of all nodes
-    Audit(crate::command::audit::AuditArgs),
-    /// Revoke a user's client certificates and dashboard sessions, and list what the user issued
-    #[command(group = clap::ArgGroup::new("which").required(true))]
-    Revoke {
-        /// User name, as shown by `kubectl auth whoami`. A plain `mesh kubeconfig` issues certificates for
-        /// `kubernetes-admin`
-        #[arg(group = "which")]
-        user: Option<String>,
-        /// Revoke only the client certificates in this kubeconfig or PEM file
-        #[arg(long, value_name = "FILE", group = "which")]
-        file: Option<PathBuf>,
-        /// Also revoke the kubeconfigs and join tokens that the user issued, directly or indirectly
-        #[arg(long)]
-        issued: bool,
-        #[command(flatten)]
-        client_args: ClusterArgs,
-    },
-    /// Rotate the cluster's CAs and keys while it runs
-    #[command(subcommand)]
-    Rotate(RotateCommand),
-    /// Load images onto all nodes, or list and remove images
-    #[command(subcommand)]
-    Image(image::ImageCommand),
+    /// The commands that need only a kubeconfig
+    #[command(flatten)]
+    Cluster(kubectl_mesh::Command),
     /// Run a multi-node test cluster on this machine, with one network namespace per node
     #[command(subcommand)]
     Dev(dev_cluster::DevCommand),
     /// Start a throwaway API server with controllers for a test suite, and print its kubeconfig. It runs no pods, needs no
     /// root, and stops when its parent exits
     Test(crate::command::test::TestArgs),
-    /// Measure latency and packet loss to another member, on both its control and pod endpoints
-    Ping {
-        /// Name or ID of a member, as shown by `mesh status`
-        node: String,
-        /// Stop after this many rounds [default: run until Ctrl-C]
-        #[arg(short, long, value_parser = clap::value_parser!(u32).range(1..))]
-        count: Option<u32>,
-        /// Time between rounds, such as 200ms or 5s
-        #[arg(short, long, default_value = "1s", value_parser = cli_common::text::period)]
-        interval: std::time::Duration,
-        #[command(flatten)]
-        client_args: ClusterArgs,
-    },
-    /// Trace a pod's connection through network policies, Services and tunnels. Exits with 1 if it would be dropped
-    Inspect(crate::command::inspect::InspectArgs),
     /// Run health checks and suggest fixes. Exits with 1 if a check fails
     Check {
         /// Run the preflight checks for a new node instead: kernel, cgroups, containerd, ports, disk and clock
@@ -223,16 +143,6 @@ pub(crate) enum Command {
         #[arg(long = "packets", env = "MESH_PODS_PACKETS", value_enum, value_name = "MODE", hide = true)]
         legacy_packets: Option<crate::command::dataplane::OverlayMode>,
     },
-    /// Remove a permanently lost member and delete its pods. Its ID and key can never be used again
-    Remove {
-        /// Name or ID of a member, as shown by `mesh status`
-        node: String,
-        /// Remove the member even if it may still be running. Its pods are stopped without a drain
-        #[arg(long)]
-        force: bool,
-        #[command(flatten)]
-        client_args: ClusterArgs,
-    },
     /// Recover from permanent quorum loss by making this node the only voter. Stop mesh on this node first
     Recover {
         /// Skip the confirmation. Recent writes may be lost, and the other voters are removed permanently
@@ -241,28 +151,13 @@ pub(crate) enum Command {
         #[command(flatten)]
         client_args: ClientArgs,
     },
-    /// Transfer Raft leadership to another voter
-    #[command(subcommand)]
-    Leader(LeaderCommand),
-    /// Write a Raft snapshot to this node's disk, so that its log can be compacted. To copy the state elsewhere, use
-    /// `mesh backup`
-    Snapshot {
-        #[command(flatten)]
-        client_args: ClusterArgs,
-    },
     /// Back up the running cluster's state to a file. The file contains Secrets and keys unencrypted
     #[command(args_conflicts_with_subcommands = true)]
     Backup {
         #[command(subcommand)]
         command: Option<BackupCommand>,
-        /// File to write, with mode 0600, or `-` for standard output [default: mesh-CLUSTER-REVISION.backup]
-        #[arg(short, long, value_name = "FILE")]
-        output: Option<PathBuf>,
-        /// Overwrite the file if it exists
-        #[arg(long)]
-        force: bool,
         #[command(flatten)]
-        at: TargetArgs,
+        save: SaveArgs,
     },
     /// Restore a backup, with this machine as the only member. Its volumes stay in place. Run `mesh up` afterwards
     Restore {
@@ -279,9 +174,6 @@ pub(crate) enum Command {
     },
     /// Move the applications of a running k3s or kubeadm cluster here, with their data
     Import(import::ImportArgs),
-    /// List, back up, move and restore local volumes
-    #[command(subcommand)]
-    Volume(crate::command::volume::VolumeCommand),
     /// Move this node's volumes, drain it, and permanently remove it from the cluster
     Leave {
         /// Delete this node's volumes and the backups that it stores, instead of moving them to other nodes
@@ -296,14 +188,6 @@ pub(crate) enum Command {
     Upgrade(crate::command::upgrade::UpgradeArgs),
     /// Leave the cluster and delete this node's pods, images, network and state. Keeps volumes that were not moved
     Uninstall(crate::command::uninstall::UninstallArgs),
-    /// Print the release of this binary and of the cluster
-    Version {
-        /// Print only the release of this binary
-        #[arg(long)]
-        client: bool,
-        #[command(flatten)]
-        client_args: ClusterArgs,
-    },
     /// Print a shell completion script, for example `source <(mesh completion bash)`
     Completion {
         /// The shell to generate the script for
@@ -322,71 +206,9 @@ pub(crate) enum Command {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum LeaderCommand {
-    /// Transfer leadership to another voter, for example before maintenance on the leader
-    Move {
-        /// Name or ID of the new leader, as shown by `mesh status` [default: the most up-to-date voter]
-        node: Option<String>,
-        #[command(flatten)]
-        client_args: ClusterArgs,
-    },
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum RotateCommand {
-    /// Create new CAs and keys, and trust them alongside the old ones. Nodes, new pods and new kubeconfigs switch to
-    /// them
-    Begin {
-        #[command(flatten)]
-        client_args: ClusterArgs,
-    },
-    /// Replace the CAs and keys at once, after a machine was lost. Every kubeconfig and token stops working
-    Now {
-        /// Confirm that all kubeconfigs must be replaced, and pods that use the API restarted
-        #[arg(long)]
-        force: bool,
-        #[command(flatten)]
-        client_args: ClusterArgs,
-    },
-    /// Show what still depends on the old CAs
-    Status {
-        #[command(flatten)]
-        client_args: ClusterArgs,
-    },
-    /// Remove the old CAs and keys. Fails if they are known to be in use
-    Finish {
-        /// Remove the old CAs and keys even if they are still in use. Clients that depend on them lose access
-        #[arg(long)]
-        force: bool,
-        #[command(flatten)]
-        client_args: ClusterArgs,
-    },
-}
-
-/// The identity that a kubeconfig authenticates as.
-#[derive(Debug, Args)]
-pub(crate) struct IdentityArgs {
-    /// User name. The user has only the permissions that RBAC grants [default: the cluster administrator]
-    #[arg(long, value_name = "NAME")]
-    pub(crate) user: Option<String>,
-    /// Add the user to this group. Can be repeated
-    #[arg(long = "group", value_name = "GROUP", num_args = 1.., requires = "user")]
-    pub(crate) groups: Vec<String>,
-    /// How long the certificate is valid, such as 30m, 24h or 7d. The maximum is 365d [default: 365d]
-    #[arg(long, value_parser = cli_common::text::seconds)]
-    pub(crate) ttl: Option<i64>,
-}
-
-#[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
-    /// After a restore or recovery, let the earlier backups expire. The cluster that took them must be gone
-    Adopt(ClusterArgs),
-    /// List the scheduled backups of the cluster's state
-    List(ClusterArgs),
-    /// Take a scheduled backup now, and wait for it
-    Now(ClusterArgs),
-    /// Print, replace or import the recovery key, which decrypts scheduled backups. Keep it outside the cluster
-    Key(crate::command::backup::key::KeyArgs),
+    #[command(flatten)]
+    Cluster(kubectl_mesh::command::backup::BackupCommand),
     /// Check that a backup is intact and that this release can restore it, and print a summary
     Verify {
         /// File written by `mesh backup`
@@ -412,34 +234,6 @@ pub(crate) struct DrainArgs {
     /// Skip the drain. Pods on a node that leaves are stopped within seconds
     #[arg(long, conflicts_with_all = ["timeout", "force", "delete_emptydir_data"])]
     pub(crate) no_drain: bool,
-}
-
-/// Selects the local node by its data directory.
-#[derive(Debug, Args)]
-pub(crate) struct DataDirArgs {
-    /// The node's data directory
-    #[arg(long, env = "MESH_DATA_DIR", default_value = "/var/lib/mesh")]
-    pub(crate) data_dir: PathBuf,
-}
-
-/// Selects the local node and the output format.
-#[derive(Debug, Args)]
-pub(crate) struct ClientArgs {
-    /// Output format
-    #[arg(short, long, value_enum, default_value_t = Output::Table)]
-    pub(crate) output: Output,
-    #[command(flatten)]
-    pub(crate) at: DataDirArgs,
-}
-
-/// Selects the cluster and the output format.
-#[derive(Debug, Args)]
-pub(crate) struct ClusterArgs {
-    /// Output format
-    #[arg(short, long, value_enum, default_value_t = Output::Table)]
-    pub(crate) output: Output,
-    #[command(flatten)]
-    pub(crate) at: TargetArgs,
 }
 
 /// The local node's data and state directories.
@@ -514,4 +308,25 @@ pub(crate) struct NodeArgs {
     /// File through which `mesh chaos` injects disk delays and clock skew. For test nodes only
     #[arg(long, value_name = "FILE", hide = true)]
     pub(crate) chaos_hooks: Option<PathBuf>,
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::Cli;
+    use super::help::grouped;
+
+    #[test]
+    fn every_visible_command_is_listed_once() {
+        let root = Cli::command();
+        let help = grouped(root.clone()).render_help().to_string();
+
+        for command in root.get_subcommands() {
+            let name = command.get_name();
+            let listed = help.lines().filter(|line| line.starts_with(&format!("  {name} "))).count();
+
+            assert_eq!(listed, usize::from(!command.is_hide_set()), "{name}:\n{help}");
+        }
+    }
 }

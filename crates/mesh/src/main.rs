@@ -47,22 +47,15 @@ fn main() -> std::process::ExitCode {
     let is_quiet = matches!(cli.command, Command::Test(_) | Command::Check { .. });
     telemetry::install(&cli.log, is_quiet);
 
-    let result = command::run(cli).and_then(|()| ensure_output_written());
+    let result = command::run(cli).and_then(|()| out::ensure_written());
 
     telemetry::flush();
     match result {
         Ok(()) => std::process::ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("error: {}", text::printable(&telemetry::chain(&error)));
+            text::print_error(&error);
             systemd::exit_code(&error)
         }
-    }
-}
-
-fn ensure_output_written() -> anyhow::Result<()> {
-    match out::failure() {
-        Some(error) => anyhow::bail!("failed to write to standard output: {error}"),
-        None => Ok(()),
     }
 }
 

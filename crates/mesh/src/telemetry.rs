@@ -6,6 +6,7 @@ use std::io::IsTerminal;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+pub(crate) use cli_common::text::chain;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 
@@ -66,15 +67,4 @@ pub(crate) fn install(filter: &str, is_quiet: bool) {
 
     let filter = parsed.unwrap_or_else(|_| EnvFilter::new(log_filter::translate(DEFAULT)));
     tracing_subscriber::fmt().with_env_filter(filter).with_ansi(colours).with_writer(writer()).init();
-}
-
-/// Formats an error with its causes, skipping any cause that the text already contains.
-pub(crate) fn chain(error: &anyhow::Error) -> String {
-    let mut text = String::new();
-    for cause in error.chain().map(ToString::to_string) {
-        if !text.contains(&cause) {
-            text = if text.is_empty() { cause } else { format!("{text}: {cause}") };
-        }
-    }
-    text
 }

@@ -2,6 +2,7 @@
 //! decisions about them.
 
 pub mod action;
+pub mod key_text;
 pub mod lease;
 pub mod record;
 pub mod retention;

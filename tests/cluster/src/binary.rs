@@ -39,6 +39,14 @@ pub fn hello() -> Result<PathBuf> {
     beside("hello")
 }
 
+/// Returns the kubectl plugin.
+///
+/// # Errors
+/// Fails if it cannot be built.
+pub fn plugin() -> Result<PathBuf> {
+    beside("kubectl-mesh")
+}
+
 /// Returns the package builder.
 ///
 /// # Errors

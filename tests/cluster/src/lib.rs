@@ -37,7 +37,7 @@ mod workload;
 
 pub use access::Access;
 pub use anonymous::anonymous;
-pub use binary::{copy_with_other_build_id, device_driver, hello, mesh, packager, use_binary, volume_driver};
+pub use binary::{copy_with_other_build_id, device_driver, hello, mesh, packager, plugin, use_binary, volume_driver};
 pub use callers::{Call, Callers, pod_on, uptime};
 pub use clients::{Client, clients};
 pub use cluster::{Cluster, named};

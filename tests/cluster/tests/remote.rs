@@ -51,6 +51,7 @@ fn kubeconfig_runs_commands_under_rbac() {
     let cluster = start(1).unwrap();
 
     step("an administrator", || administrator(&cluster));
+    step("the kubectl plugin", || plugin(&cluster));
     step("a viewer", || viewer(&cluster));
     step("an anonymous client", || anonymous(&cluster));
     step("an endpoint accepts only its own requests", || endpoints(&cluster));
@@ -72,7 +73,7 @@ fn members_forward_commands_if_they_may_vote() {
 /// Starts a cluster with an audit log.
 fn start(size: usize) -> Result<Cluster> {
     let cluster = Cluster::start(size)?;
-    let policy = "{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: RequestResponse, resources: [{group: mesh.dev}]}]}";
+    let policy = "{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: RequestResponse, resources: [{group: mesh.dev}, {group: '', resources: [configmaps]}]}]}";
     std::fs::write(cluster.root().join("policy.yaml"), policy)?;
 
     let create =
@@ -157,6 +158,43 @@ fn administrator(cluster: &Cluster) -> Result<()> {
 
     remote(&ann, "revoke ann").run()?.prints(&["revoked"])?;
     eventually("the revocation", LIMIT, || remote(&ann, "token list").run()?.fails_with(&["revoked"])).map(drop)
+}
+
+fn plugin(cluster: &Cluster) -> Result<()> {
+    let binary = cluster::plugin()?;
+    let directory = binary.parent().context("the plugin has no directory")?;
+
+    // The variable must not lead the plugin to the node, even on that node's machine.
+    let kubectl = |arguments: &str| -> Result<Program> {
+        let shell = cluster.newest(0).shell(&format!(r#"PATH="$PLUGINS:$PATH" kubectl mesh {arguments}"#))?;
+        Ok(shell.env("PLUGINS", directory).env("MESH_DATA_DIR", cluster.root().join("missing")))
+    };
+
+    kubectl("status")?.run()?.prints(&["n1", "1 of 1 members reachable"])?;
+    for command in [VIEWER_COMMANDS, SECRET_COMMANDS, &["ui", "events", "logs", "image list --cluster"]].concat() {
+        kubectl(command)?.run()?.prints(&[])?;
+    }
+    for command in DESTRUCTIVE_COMMANDS {
+        kubectl(command)?.run()?.fails_with(&["nothing was changed", "--context"])?;
+    }
+    for command in ["status --data-dir /var/lib/mesh", "volume unfence a", "image list"] {
+        kubectl(command)?.run()?.fails_with(&["`mesh", "node"])?;
+    }
+
+    // The server decides what a short name stands for, and which words can be labels.
+    cluster.newest(0).prints("create configmap audited", "", &[])?;
+    eventually("the audit event", LIMIT, || kubectl("audit -o json cm/audited")?.run()?.prints(&["configmaps"]))?;
+    let logs = kubectl("logs pod/a/b")?.run()?;
+    ensure!(logs.code == Some(0) && logs.stderr.contains("no pod"), "{logs}");
+
+    let checked = kubectl("check")?.run()?;
+    ensure!(checked.stderr.contains("ran on node n1") && checked.stdout.contains("quorum"), "{checked}");
+
+    let kubeconfig = admin_kubeconfig(cluster);
+    takes_backup(cluster, |command| Program::new(&binary, command).arg("--kubeconfig").arg(&kubeconfig))?;
+
+    let without_kubeconfig = Program::new(&binary, "status --wait").env("KUBECONFIG", cluster.root().join("missing"));
+    without_kubeconfig.run()?.fails_with(&["no kubeconfig was found"]).map(drop)
 }
 
 fn viewer(cluster: &Cluster) -> Result<()> {

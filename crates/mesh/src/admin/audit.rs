@@ -12,7 +12,7 @@ use net_cluster::{Token, TokenId};
 use volume_core::Action;
 use volume_manager::requests::Selector;
 
-use crate::command::revoke::certificates;
+use kubectl_mesh::command::revoke::certificates;
 
 /// Describes a request to the node `here`. `response` is null unless the request has succeeded. Returns `None` only if
 /// the request changes nothing, and returns neither credentials nor data.

@@ -16,7 +16,7 @@ use tracing::warn;
 use super::caller::Caller;
 use super::credentials;
 use super::secrets::view_and_secrets;
-use crate::command::revoke::certificates;
+use kubectl_mesh::command::revoke::certificates;
 
 /// The shortest session that can be requested, as for a ServiceAccount token.
 const SESSION_SECONDS_MIN: i64 = 600;

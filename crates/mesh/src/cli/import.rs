@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::target::TargetArgs;
+use super::TargetArgs;
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportArgs {

@@ -9,8 +9,8 @@ use cli_common::text::printable;
 use import::{Console, Goal, Options, Settings};
 use kubeconfig_client::Server;
 
-use crate::admin::target::Target;
 use crate::cli::import::ImportArgs;
+use kubectl_mesh::target::Target;
 
 /// The lifetime of a certificate from the local node. It must outlast the copy, and is never written to disk.
 const CERTIFICATE_SECONDS: i64 = 7 * 24 * 3600;

@@ -22,9 +22,9 @@ use volume_core::{Action, describe};
 use volume_manager::requests::{Selector, VolumeStatus, evacuation};
 
 use super::down;
-use crate::admin::target::Target;
 use crate::cli::{ClientArgs, DrainArgs};
 use crate::systemd::{self, NODE_UNIT};
+use kubectl_mesh::target::Target;
 
 /// How often to poll for terminating pods.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -12,9 +12,9 @@ use cluster_restore::restore::Restore;
 use indicatif::{HumanBytes, HumanDuration};
 
 pub(crate) use self::source::SourceArgs;
-use super::image::spinner;
 use crate::cli::NodeArgs;
 use crate::config;
+use kubectl_mesh::command::image::spinner;
 
 /// Verifies the backup, prints a summary and writes the data directory.
 pub(crate) fn run(source: &SourceArgs, new_authorities: bool, output: Output, args: &NodeArgs) -> Result<()> {

@@ -22,8 +22,8 @@ use tokio::time::{Instant, sleep};
 use self::install::Installer;
 use self::plan::{Impact, check_restart, pending_reason, plan};
 use super::leave;
-use crate::admin::target::Target;
 use crate::cli::{ClusterArgs, DrainArgs};
+use kubectl_mesh::target::Target;
 
 /// How often to poll a restarting node.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -9,7 +9,7 @@ use cli_common::text::Output;
 use cluster_restore::restore;
 use indicatif::{HumanBytes, HumanDuration};
 
-use super::image::spinner;
+use kubectl_mesh::command::image::spinner;
 
 /// Reads the whole backup and prints a summary.
 pub(crate) fn run(file: &Path, output: Output) -> Result<()> {

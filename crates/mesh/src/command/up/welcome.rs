@@ -10,7 +10,7 @@ use cli_common::text::Output;
 use serde::Serialize;
 
 use super::is_journal;
-use crate::command::token::join_command_json;
+use kubectl_mesh::command::token::join_command_json;
 
 /// Set by `packaging/install.sh`, which writes a kubeconfig itself.
 const INSTALLER_VARIABLE: &str = "MESH_INTERNAL_INSTALLER";
