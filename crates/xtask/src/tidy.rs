@@ -36,6 +36,12 @@ const PURE: &[&str] = &[
     "monitoring-state-metrics",
     "volume-core",
     "import-core",
+    "api-yaml",
+    "cluster-settings",
+    "membership-types",
+    "volume-types",
+    "health-types",
+    "admin-protocol",
 ];
 
 /// One rule.

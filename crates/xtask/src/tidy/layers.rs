@@ -17,6 +17,13 @@ pub(super) const RULES: &[Rule] = &[
         find: own_dependencies,
     },
     Rule {
+        name: "portable client",
+        reason: "kubectl-mesh must build quickly and on every operating system, so it may not reach a part of the node",
+        remedy: "move the types that the command needs into admin-protocol or a crate below it",
+        is_error: true,
+        find: node_in_client,
+    },
+    Rule {
         name: "one owner",
         reason: "only one crate may depend on each framework, so that it can be replaced there",
         remedy: "go through that crate's interface",
@@ -53,22 +60,30 @@ const OURS: &[(&str, &[&str])] = &[
     ("api-views", &[]),
     ("api-cel", &[]),
     ("api-version", &[]),
-    ("api", &["api-cel", "api-version", "api-views"]),
+    ("api-yaml", &[]),
+    ("membership-types", &[]),
+    ("volume-types", &[]),
+    ("health-types", &["container-types"]),
+    ("join-token", &["membership-types"]),
+    ("image-format", &["container-types"]),
+    ("admin-protocol", &["container-types", "health-types", "membership-types", "volume-types"]),
+    ("api", &["api-cel", "api-version", "api-views", "api-yaml"]),
     ("api-openapi", &["api"]),
-    ("api-common", &["api", "auth", "store"]),
+    ("api-common", &["api", "store"]),
+    ("cluster-settings", &["api", "api-views"]),
     ("store", &[]),
     ("wal", &[]),
-    ("membership-core", &["store"]),
-    ("net-cluster", &["clock", "connection-budget", "host-fs", "membership-core"]),
-    ("net-pod", &["clock", "host-fs", "membership-core", "net-cluster", "progress"]),
+    ("membership-core", &["store", "membership-types"]),
+    ("net-cluster", &["clock", "connection-budget", "host-fs", "membership-core", "join-token", "membership-types"]),
+    ("net-pod", &["clock", "host-fs", "membership-core", "net-cluster", "progress", "health-types"]),
     ("auth", &["api", "api-views", "api-cel"]),
     ("clock", &[]),
     ("connection-budget", &[]),
     ("malloc-tuning", &[]),
     ("host-fs", &[]),
     ("project-quota", &[]),
-    ("volume-data", &["host-fs", "malloc-tuning", "project-quota"]),
-    ("volume-core", &["api"]),
+    ("volume-data", &["host-fs", "malloc-tuning", "project-quota", "volume-types"]),
+    ("volume-core", &["api", "api-views", "volume-types"]),
     (
         "import-core",
         &["api", "api-views", "controllers", "ingress-core", "kubelet-core", "network-policy", "scheduler"],
@@ -81,12 +96,26 @@ const OURS: &[(&str, &[&str])] = &[
     ("ingress", &["clock", "connection-budget", "http-client", "ingress-core", "progress", "tls-compat"]),
     (
         "controllers",
-        &["api", "membership-core", "api-views", "api-openapi", "auth", "ingress-core", "network-policy", "scheduler"],
+        &[
+            "api",
+            "membership-core",
+            "api-views",
+            "api-openapi",
+            "auth",
+            "ingress-core",
+            "network-policy",
+            "scheduler",
+            "cluster-settings",
+            "health-types",
+        ],
     ),
     ("container-types", &[]),
     ("kubelet-core", &["api", "api-views", "api-openapi", "container-types"]),
     ("network-policy", &["api"]),
-    ("container-runtime", &["api", "clock", "container-types", "host-fs", "http-client", "progress", "tls-compat"]),
+    (
+        "container-runtime",
+        &["api", "clock", "container-types", "host-fs", "http-client", "progress", "tls-compat", "image-format"],
+    ),
     ("monitoring-logs", &["api", "host-fs"]),
     ("monitoring-tsdb", &["api", "host-fs"]),
     ("monitoring-promql", &["api"]),
@@ -112,11 +141,12 @@ const OURS: &[(&str, &[&str])] = &[
             "monitoring-state-metrics",
             "http-client",
             "tls-compat",
+            "admin-protocol",
         ],
     ),
     ("dashboard", &[]),
     ("progress", &["clock"]),
-    ("supervisor", &["progress"]),
+    ("supervisor", &["progress", "health-types"]),
     ("api-client-testing", &["api", "apiserver", "auth", "net-cluster", "api-client", "store"]),
     ("api-client", &["api", "api-common", "auth", "clock", "net-cluster", "store", "supervisor"]),
     (
@@ -138,7 +168,7 @@ const OURS: &[(&str, &[&str])] = &[
             "tls-compat",
         ],
     ),
-    ("kubeconfig-client", &["api", "clock", "http-client", "tls-compat"]),
+    ("kubeconfig-client", &["api-yaml", "clock", "http-client", "tls-compat"]),
     ("import", &["api", "auth", "import-core", "kubeconfig-client", "volume-data"]),
     (
         "node-base",
@@ -149,14 +179,14 @@ const OURS: &[(&str, &[&str])] = &[
             "apiserver",
             "auth",
             "clock",
+            "cluster-settings",
             "consensus",
             "container-runtime",
-            "controllers",
             "dns",
+            "health-types",
             "host-fs",
             "http-client",
             "ingress-core",
-            "kubelet",
             "kubelet-core",
             "membership-core",
             "monitoring-tsdb",
@@ -188,15 +218,17 @@ const OURS: &[(&str, &[&str])] = &[
             "store",
             "supervisor",
             "volume-data",
+            "admin-protocol",
         ],
     ),
     (
         "cluster-view",
-        &["api", "apiserver", "clock", "controllers", "ingress-core", "membership-core", "node-base", "pki", "store"],
+        &["api", "apiserver", "clock", "controllers", "ingress-core", "membership-core", "node-base", "store"],
     ),
     (
         "membership",
         &[
+            "admin-protocol",
             "api",
             "api-client",
             "api-views",
@@ -204,11 +236,11 @@ const OURS: &[(&str, &[&str])] = &[
             "auth",
             "clock",
             "consensus",
+            "health-types",
             "membership-core",
             "net-cluster",
             "net-pod",
             "node-base",
-            "pki",
             "store",
             "supervisor",
         ],
@@ -216,21 +248,32 @@ const OURS: &[(&str, &[&str])] = &[
     (
         "cluster-backup",
         &[
+            "consensus",
+            "http-client",
+            "membership-core",
+            "net-cluster",
+            "node-base",
+            "store",
+            "volume",
+            "volume-core",
+            "volume-data",
+        ],
+    ),
+    (
+        "cluster-restore",
+        &[
             "api",
             "apiserver",
             "clock",
+            "cluster-backup",
             "consensus",
             "host-fs",
-            "http-client",
             "image-sharing",
             "membership-core",
             "net-cluster",
             "node-base",
             "pki",
             "store",
-            "volume",
-            "volume-core",
-            "volume-data",
             "wal",
         ],
     ),
@@ -280,6 +323,8 @@ const OURS: &[(&str, &[&str])] = &[
             "node-base",
             "store",
             "supervisor",
+            "admin-protocol",
+            "health-types",
         ],
     ),
     (
@@ -336,6 +381,7 @@ const OURS: &[(&str, &[&str])] = &[
             "volume",
             "volume-core",
             "volume-data",
+            "admin-protocol",
         ],
     ),
     (
@@ -347,18 +393,16 @@ const OURS: &[(&str, &[&str])] = &[
             "clock",
             "container-runtime",
             "dataplane",
-            "diagnosis",
+            "health-types",
             "http-client",
             "kubelet",
-            "membership",
             "membership-core",
-            "monitoring",
             "net-cluster",
             "net-pod",
             "node-base",
             "store",
             "supervisor",
-            "volume-manager",
+            "volume-core",
         ],
     ),
     (
@@ -383,11 +427,33 @@ const OURS: &[(&str, &[&str])] = &[
             "node-base",
             "store",
             "supervisor",
+            "admin-protocol",
         ],
     ),
     ("actors", &["*"]),
     ("chaos-checker", &["clock", "http-client", "kubeconfig-client"]),
-    ("cli-common", &["*"]),
+    ("cli-common", &["kubeconfig-client"]),
+    (
+        "health-checks",
+        &["admin-protocol", "cli-common", "clock", "container-types", "health-types", "membership-types"],
+    ),
+    (
+        "kubectl-mesh",
+        &[
+            "admin-protocol",
+            "api-version",
+            "cli-common",
+            "clock",
+            "health-checks",
+            "health-types",
+            "image-format",
+            "join-token",
+            "kubeconfig-client",
+            "membership-types",
+            "volume-types",
+        ],
+    ),
+    ("admin-socket", &["admin-protocol", "net-cluster", "node-base"]),
     ("dev-cluster", &["*"]),
     ("mesh", &["*"]),
     ("testkit", &["api-version"]),
@@ -406,6 +472,27 @@ const OURS: &[(&str, &[&str])] = &[
 
 /// The crates that every crate may depend on.
 const FOUNDATIONS: &[&str] = &["api-json", "go-compat"];
+
+/// The workspace crates that `kubectl-mesh` may depend on, even transitively.
+const PORTABLE: &[&str] = &[
+    "admin-protocol",
+    "api-json",
+    "api-version",
+    "api-yaml",
+    "cli-common",
+    "clock",
+    "container-types",
+    "go-compat",
+    "health-checks",
+    "health-types",
+    "http-client",
+    "image-format",
+    "join-token",
+    "kubeconfig-client",
+    "membership-types",
+    "tls-compat",
+    "volume-types",
+];
 
 /// External crates that only these workspace crates may depend on, even in tests.
 const OWNERS: &[(&str, &[&str])] = &[
@@ -455,6 +542,16 @@ fn own_dependencies(workspace: &Workspace, _: &[Source]) -> Vec<String> {
         found.extend(refused.map(|used| format!("{name} uses {used}")));
     }
     found
+}
+
+fn node_in_client(workspace: &Workspace, _: &[Source]) -> Vec<String> {
+    let Some(client) = workspace.members.iter().find(|member| name(workspace, member) == "kubectl-mesh") else {
+        return Vec::new();
+    };
+
+    let is_ours = |used: &&str| OURS.iter().any(|(ours, _)| ours == used);
+    let rejected = transitive(workspace, client).into_iter().filter(is_ours).filter(|used| !PORTABLE.contains(used));
+    rejected.map(|used| format!("kubectl-mesh brings in {used}")).collect()
 }
 
 fn owners(workspace: &Workspace, _: &[Source]) -> Vec<String> {
@@ -575,6 +672,12 @@ mod tests {
         );
         check(&[("store", "api", None)], &["store uses api"]);
         check(&[("apiserver", "net-cluster", None)], &["apiserver uses net-cluster"]);
+    }
+
+    #[test]
+    fn client_reaches_no_part_of_the_node() {
+        let edges = [("kubectl-mesh", "cli-common", None), ("cli-common", "store", None)];
+        check(&edges, &["cli-common uses store", "kubectl-mesh brings in store"]);
     }
 
     #[test]

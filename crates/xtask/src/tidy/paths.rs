@@ -34,6 +34,7 @@ const FILES: &[&str] = &["/etc/", "/proc/", "/sys/"];
 const EXEMPT: &[&str] = &[
     "crates/store/",
     "crates/dev-cluster/",
+    "crates/health-checks/",
     "crates/mesh/",
     "crates/xtask/",
     "crates/controllers/src/routing/route_problems/gateways.rs",
