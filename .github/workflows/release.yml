@@ -28,14 +28,57 @@ jobs:
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: apt-get update && apt-get install -y protobuf-compiler
       - run: cargo xtask package
+      - run: target/release/kubectl-mesh version --client
       - uses: actions/upload-artifact@v4
         with:
           name: packages-${{ runner.arch }}
           path: target/package
           if-no-files-found: error
 
+  # The package job builds the client for Linux.
+  client:
+    strategy:
+      matrix:
+        include:
+          - { runner: macos-15, platform: aarch64-macos, sha256sum: shasum -a 256 }
+          - { runner: macos-15-intel, platform: x86_64-macos, sha256sum: shasum -a 256 }
+          - { runner: windows-2025, platform: x86_64-windows, sha256sum: sha256sum, suffix: .exe }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    defaults:
+      run:
+        shell: bash
+    env:
+      # Otherwise users would have to install the Visual C++ runtime.
+      CARGO_TARGET_X86_64_PC_WINDOWS_MSVC_RUSTFLAGS: -C target-feature=+crt-static
+    steps:
+      - name: Keep the line endings of files that are compiled into the binary
+        run: git config --global core.autocrlf false
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - name: Install the workspace's Rust version
+        run: |
+          version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+          rustup toolchain install "$version" --profile minimal --no-self-update
+          rustup default "$version"
+      - run: cargo build --release --locked --package kubectl-mesh
+      - run: target/release/kubectl-mesh version --client
+      - name: Name the file and write its checksum
+        run: |
+          name=kubectl-mesh-${GITHUB_REF_NAME#v}-${{ matrix.platform }}${{ matrix.suffix }}
+          mkdir target/package
+          cd target/package
+          cp ../release/kubectl-mesh${{ matrix.suffix }} "$name"
+          ${{ matrix.sha256sum }} "$name" > SHA256SUMS
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages-${{ matrix.platform }}
+          path: target/package
+          if-no-files-found: error
+
   check:
-    needs: package
+    needs: [package, client]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     steps:

@@ -8,6 +8,7 @@ mod sbom;
 mod tarball;
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
@@ -21,6 +22,9 @@ struct Options {
     /// The binary to package
     #[arg(long)]
     binary: PathBuf,
+    /// A kubectl-mesh binary for the same architecture, to publish beside the packages
+    #[arg(long)]
+    client: Option<PathBuf>,
     /// A binary of the same version that runs on this machine, if --binary is for another architecture
     #[arg(long)]
     native: Option<PathBuf>,
@@ -78,12 +82,22 @@ fn main() -> Result<()> {
         ]);
     }
 
+    let client_name = format!("kubectl-mesh-{}-{}-linux", release.version, release.processor);
+    if let Some(client) = &options.client {
+        let bytes = fs::read(client).with_context(|| format!("cannot read {}", client.display()))?;
+        packages.push((client_name.clone(), bytes));
+    }
+
     fs::create_dir_all(&options.output).with_context(|| format!("cannot create {}", options.output.display()))?;
     let mut sums = String::new();
     for (name, bytes) in &packages {
         fs::write(options.output.join(name), bytes).with_context(|| format!("cannot write {name}"))?;
         sums += &format!("{}  {name}\n", hex(&Sha256::digest(bytes)));
         println!("{} ({} KiB)", options.output.join(name).display(), bytes.len() / 1024);
+    }
+
+    if options.client.is_some() {
+        fs::set_permissions(options.output.join(client_name), fs::Permissions::from_mode(0o755))?;
     }
 
     fs::write(options.output.join("SHA256SUMS"), sums)?;

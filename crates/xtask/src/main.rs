@@ -49,9 +49,10 @@ enum Xtask {
         #[arg(long)]
         down: bool,
     },
-    /// Build Debian and RPM packages and a tarball of `mesh`, with a software bill of materials and checksums
+    /// Build Debian and RPM packages and a tarball of `mesh`, with a software bill of materials, `kubectl-mesh` for Linux
+    /// and checksums
     Package(package::Options),
-    /// Run the release checks, and write the packages, installer, checksums and notes to target/dist
+    /// Run the release checks, and write the packages, clients, installer, checksums and notes to target/dist
     Release(release::Options),
     /// Benchmark requests, scheduling, memory, startup, pods, failover and network traffic against reference values
     #[command(disable_help_flag = true)]

@@ -33,10 +33,11 @@ pub(crate) struct Options {
     /// Fail unless this Git tag is `v` and the workspace's version
     #[arg(long)]
     tag: Option<String>,
-    /// Package this binary instead of building one
+    /// Package this `mesh` binary instead of building one
     #[arg(long, conflicts_with = "packages")]
     binary: Option<PathBuf>,
-    /// Use the output of `cargo xtask package` in these directories, one for each architecture
+    /// Use the output of `cargo xtask package` in these directories, one for each architecture. A directory can also
+    /// hold `kubectl-mesh-VERSION-PLATFORM` for another system, with its SHA256SUMS
     #[arg(long, value_name = "DIR", num_args = 1..)]
     packages: Vec<PathBuf>,
 }
@@ -67,7 +68,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     fs::create_dir_all(&staging)?;
 
     if options.packages.is_empty() {
-        system::run(package::packager(&root, options.binary.as_deref(), None)?.arg("--output").arg(&staging))?;
+        package::write_all(&root, options.binary.as_deref(), None, &staging)?;
     }
     for dir in &options.packages {
         artifacts::collect(dir, VERSION, &staging).with_context(|| format!("cannot use {}", dir.display()))?;
@@ -78,7 +79,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         run_checks(&root, &staging)?;
     }
 
-    fs::write(staging.join("NOTES.md"), notes)?;
+    let clients = text::client_list(&artifacts::clients(&staging)?);
+    fs::write(staging.join("NOTES.md"), notes + &clients)?;
     fs::write(staging.join("install.sh"), installer)?;
     fs::set_permissions(staging.join("install.sh"), fs::Permissions::from_mode(0o755))?;
     artifacts::write_checksums(&staging)?;

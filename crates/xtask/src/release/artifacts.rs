@@ -1,4 +1,4 @@
-//! Collects the packages of several architectures in one directory, checks them, and lists their checksums.
+//! Collects the packages and clients of several platforms in one directory, checks them, and lists their checksums.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -7,19 +7,25 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use testkit::system;
 
+use crate::package::CLIENT;
+
 const CHECKSUMS: &str = "SHA256SUMS";
 
 /// The minor version of glibc 2 that the packages declare as their dependency.
 const DECLARED_GLIBC: u32 = 34;
 
-/// Verifies the output of `cargo xtask package` in `source`, and copies it.
+/// Verifies the files that the checksums in `source` list, and copies them.
 pub(super) fn collect(source: &Path, version: &str, destination: &Path) -> Result<()> {
     let checksums = fs::read_to_string(source.join(CHECKSUMS)).context(CHECKSUMS)?;
     system::output(Command::new("sha256sum").args(["--check", "--strict", CHECKSUMS]).current_dir(source))?;
 
-    for (_, name) in checksums.lines().filter_map(|line| line.split_once("  ")) {
-        let has_version =
-            name.starts_with(&format!("mesh-{version}-")) || name.starts_with(&format!("mesh_{version}_"));
+    let prefixes = [format!("mesh-{version}-"), format!("mesh_{version}_"), format!("{CLIENT}-{version}-")];
+    for line in checksums.lines() {
+        // On Windows, sha256sum marks each file as binary with an asterisk.
+        let fields = line.split_once("  ").or_else(|| line.split_once(" *"));
+        let (_, name) = fields.with_context(|| format!("{CHECKSUMS} has a line without a file name: {line}"))?;
+
+        let has_version = prefixes.iter().any(|prefix| name.starts_with(prefix));
         ensure!(has_version && !name.contains('/'), "{name} is not a package of version {version}");
         ensure!(!destination.join(name).exists(), "another directory also has {name}");
 
@@ -29,7 +35,14 @@ pub(super) fn collect(source: &Path, version: &str, destination: &Path) -> Resul
     Ok(())
 }
 
-/// Fails if a tarball's binary needs a newer glibc than the packages declare. They would install, but not run.
+/// Returns the names of the client's files in `dir`.
+pub(super) fn clients(dir: &Path) -> Result<Vec<String>> {
+    let mut names = file_names(dir)?;
+    names.retain(|name| name.starts_with(CLIENT));
+    Ok(names)
+}
+
+/// Fails if a Linux binary needs a newer glibc than the packages declare. They would install, but not run.
 pub(super) fn check_glibc(dir: &Path) -> Result<()> {
     let binary = dir.join("mesh");
 
@@ -39,16 +52,20 @@ pub(super) fn check_glibc(dir: &Path) -> Result<()> {
         let mut tar = Command::new("tar");
         tar.args(["-xzOf", &name, &format!("{top}/usr/bin/mesh")]).current_dir(dir);
         system::run(tar.stdout(File::create(&binary)?))?;
-        let versions = system::output(Command::new("readelf").arg("--version-info").arg(&binary))?;
+        check_glibc_of(&binary, &name)?;
         fs::remove_file(&binary)?;
-
-        let needed = needed_glibc(&versions);
-        ensure!(
-            needed <= DECLARED_GLIBC,
-            "{name} needs glibc 2.{needed}, not 2.{DECLARED_GLIBC}; build it on Debian 12"
-        );
     }
 
+    for name in clients(dir)?.iter().filter(|name| name.ends_with("-linux")) {
+        check_glibc_of(&dir.join(name), name)?;
+    }
+
+    Ok(())
+}
+
+fn check_glibc_of(binary: &Path, name: &str) -> Result<()> {
+    let needed = needed_glibc(&system::output(Command::new("readelf").arg("--version-info").arg(binary))?);
+    ensure!(needed <= DECLARED_GLIBC, "{name} needs glibc 2.{needed}, not 2.{DECLARED_GLIBC}; build it on Debian 12");
     Ok(())
 }
 
@@ -91,7 +108,7 @@ mod tests {
     #[test]
     fn only_intact_packages_of_the_version_are_collected() {
         let release = tempdir().unwrap();
-        let names = ["mesh-1.0.1-1.aarch64.rpm", "mesh_1.0.1_amd64.deb"];
+        let names = ["kubectl-mesh-1.0.1-aarch64-macos", "mesh-1.0.1-1.aarch64.rpm", "mesh_1.0.1_amd64.deb"];
         for name in names {
             collect(packages(name).path(), "1.0.1", release.path()).unwrap();
         }
@@ -101,6 +118,7 @@ mod tests {
         let cases = [
             (damaged, "sha256sum failed"),
             (packages("mesh_1.0.10_arm64.deb"), "not a package of version"),
+            (packages("kubectl-mesh-1.0.10-x86_64-linux"), "not a package of version"),
             (packages(names[0]), "another directory"),
             (tempdir().unwrap(), CHECKSUMS),
         ];
@@ -110,6 +128,20 @@ mod tests {
         }
 
         assert_eq!(file_names(release.path()).unwrap(), names);
+        assert_eq!(clients(release.path()).unwrap(), names[..1]);
+    }
+
+    #[test]
+    fn checksums_from_windows_are_understood() {
+        let name = "kubectl-mesh-1.0.1-x86_64-windows.exe";
+        let source = packages(name);
+        let checksums = source.path().join(CHECKSUMS);
+        fs::write(&checksums, fs::read_to_string(&checksums).unwrap().replace("  ", " *")).unwrap();
+
+        let release = tempdir().unwrap();
+        collect(source.path(), "1.0.1", release.path()).unwrap();
+
+        assert_eq!(file_names(release.path()).unwrap(), [name]);
     }
 
     #[test]

@@ -34,6 +34,16 @@ pub(super) fn notes(changelog: &str, version: &str, stage: Stage) -> Result<Stri
     Ok(format!("# Mesh {version}\n\n{notice}{body}\n"))
 }
 
+/// Returns the section of the notes that lists the client's files. Only the release workflow builds all platforms.
+pub(super) fn client_list(files: &[String]) -> String {
+    if files.is_empty() {
+        return String::new();
+    }
+
+    let items: String = files.iter().map(|file| format!("- `{file}`\n")).collect();
+    format!("\n### Client downloads\n\n{items}")
+}
+
 /// Returns `install.sh`, with `url` as its default location.
 pub(super) fn installer(url: Option<&str>) -> Result<String> {
     let Some(url) = url else { return Ok(INSTALLER.to_owned()) };
@@ -56,6 +66,12 @@ mod tests {
     fn notes_are_one_section() {
         assert_eq!(notes(CHANGELOG, "1.0.1", Stage::Final).unwrap(), "# Mesh 1.0.1\n\n### Added\n\n- b\n");
         assert_eq!(notes(CHANGELOG, "1.0.10", Stage::Draft).unwrap(), format!("# Mesh 1.0.10\n\n{DRAFT_NOTICE}- c\n"));
+    }
+
+    #[test]
+    fn only_present_clients_are_listed() {
+        assert_eq!(client_list(&[]), "");
+        assert_eq!(client_list(&["a".into(), "b".into()]), "\n### Client downloads\n\n- `a`\n- `b`\n");
     }
 
     #[test]
