@@ -88,6 +88,7 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/prepare
+      - run: rustup target add aarch64-apple-darwin x86_64-pc-windows-msvc
       - name: Install Debian's keys for debootstrap, and CNI plugins for upstream's kubelet
         run: sudo apt-get update && sudo apt-get install -y debian-archive-keyring containernetworking-plugins
       - uses: actions/download-artifact@v4

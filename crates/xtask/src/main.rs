@@ -31,7 +31,7 @@ use workspace::Workspace;
 enum Xtask {
     /// Run all CI checks without modifying files: tidy, codegen, format, clippy and licences
     Verify {
-        /// Also check the API documentation with rustdoc
+        /// Also check the API documentation with rustdoc, and lint `kubectl-mesh` for macOS and Windows
         #[arg(long)]
         all: bool,
     },

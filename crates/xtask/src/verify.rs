@@ -1,5 +1,7 @@
 //! `cargo xtask verify`, the read-only checks that CI runs, and `cargo xtask fix`, which applies automatic fixes.
 
+mod client;
+
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Instant;
@@ -32,8 +34,9 @@ const CHECKS: &[Step] = &[
     Step { name: "licences and advisories", run: deny },
 ];
 
-/// Checks that take minutes and cannot find a fault that users would see.
-const SLOW_CHECKS: &[Step] = &[Step { name: "docs", run: docs }];
+/// Checks that take minutes and cannot find a fault that users on Linux would see.
+const SLOW_CHECKS: &[Step] =
+    &[Step { name: "docs", run: docs }, Step { name: "client for macOS and Windows", run: client::lint }];
 
 const FIXES: &[Step] = &[
     Step { name: "clippy", run: || run(cargo(CLIPPY).args(["--fix", "--allow-dirty", "--allow-staged"])) },
@@ -110,7 +113,7 @@ pub(crate) fn verify(include_slow: bool) -> Result<()> {
         return run_steps(&[CHECKS, SLOW_CHECKS].concat());
     }
 
-    println!("left out: rustdoc's checks; `cargo xtask verify --all` runs them");
+    println!("left out: rustdoc's checks and the client for macOS and Windows; `cargo xtask verify --all` runs them");
     run_steps(CHECKS)
 }
 
