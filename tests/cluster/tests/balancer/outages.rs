@@ -81,6 +81,8 @@ struct Scenario {
     /// The addresses of node-1, and those of the Service `feed`. IPv4 comes first.
     node_ips: [IpAddr; 2],
     pool_ips: Vec<IpAddr>,
+    /// The holders of those addresses before any fault. For some seconds after one, a node is still ejected.
+    usual_holders: Vec<String>,
 }
 
 impl Scenario {
@@ -102,7 +104,9 @@ impl Scenario {
 
         let pool_ips = addresses(&kubectl, "feed")?;
         ensure!(pool_ips.len() == 2, "{pool_ips:?}");
-        Ok(Self { sandbox, kubectl, node_ips, pool_ips })
+
+        let scenario = Self { sandbox, kubectl, node_ips, pool_ips, usual_holders: Vec::new() };
+        Ok(Self { usual_holders: scenario.holders()?, ..scenario })
     }
 
     /// Connects through the cluster IPs from node-1, and through its NodePort from outside.
@@ -173,7 +177,7 @@ impl Scenario {
         std::thread::sleep(DROP.saturating_sub(dropped.elapsed()));
         self.set_link(node, "up")?;
 
-        self.expect_holders(&holders)?;
+        self.expect_holders(&self.usual_holders)?;
         expect_updates(&mut subscribers)?;
         self.kubectl.becomes(&format!("label namespace a --overwrite after={node}"), &["labeled"], READY_LIMIT)?;
         watch.wait_for_line(&format!(r#""after":"{node}""#)).map(drop)
@@ -181,7 +185,6 @@ impl Scenario {
 
     /// Lets `fault` leave the server's node alone, which must then serve the addresses until `repair`.
     fn serve_alone(&self, fault: impl Fn(&str) -> Result<()>, repair: impl Fn(&str) -> Result<()>) -> Result<()> {
-        let holders = self.holders()?;
         let others = ["node-1", "node-3"];
 
         others.into_iter().try_for_each(fault)?;
@@ -190,7 +193,7 @@ impl Scenario {
         expect_updates(&mut subscribers)?;
 
         others.into_iter().try_for_each(repair)?;
-        self.expect_holders(&holders)
+        self.expect_holders(&self.usual_holders)
     }
 
     fn reset_after_death(&self) -> Result<()> {
