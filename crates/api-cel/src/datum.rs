@@ -97,8 +97,8 @@ impl Datum {
 
     /// A list of [objects](Self::object) whose `x-kubernetes-list-type` is `map`. The `keys` are not escaped.
     #[must_use]
-    pub fn map_list(items: impl IntoIterator<Item = Self>, keys: &[&str]) -> Self {
-        Self::keyed_list(items, Identity::Fields(keys.iter().map(|key| names::escaped(key)).collect()))
+    pub fn map_list(items: impl IntoIterator<Item = Self>, keys: &[impl AsRef<str>]) -> Self {
+        Self::keyed_list(items, Identity::Fields(keys.iter().map(|key| names::escaped(key.as_ref())).collect()))
     }
 
     fn keyed_list(items: impl IntoIterator<Item = Self>, identity: Identity) -> Self {

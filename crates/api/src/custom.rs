@@ -46,7 +46,7 @@ const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 #[derive(Debug)]
 pub struct Custom {
     /// The compiled OpenAPI schema.
-    schema: Schema,
+    schema: &'static Schema,
     /// The schema in the form used for merging.
     ty: &'static Type,
     /// The JSON that this version was compiled from; also its interning key.
@@ -135,12 +135,12 @@ fn compile(definition: &Value, version: &Value, stored: Option<&'static Kind>, s
     let kind = leak_str(text(names, "/kind"));
     let name = leak_str(text(version, "/name"));
     let type_name = leak_str(&type_name(group, name, kind));
-    let schema = Schema::read(&version["schema"]["openAPIV3Schema"]);
+    let schema: &Schema = Box::leak(Box::new(Schema::read(&version["schema"]["openAPIV3Schema"])));
     let printer_columns = items(version, "/additionalPrinterColumns");
     let has_status = version.pointer("/subresources/status").is_some();
 
     let custom = Custom {
-        ty: root_type(type_name, &schema),
+        ty: root_type(type_name, schema),
         schema,
         columns: printer_columns
             .iter()
@@ -227,9 +227,9 @@ fn columns(printer_columns: &[Value]) -> Vec<Column> {
 }
 
 /// Builds the root type from the schema's properties plus `apiVersion`, `kind` and `metadata`.
-fn root_type(name: &'static str, schema: &Schema) -> &'static Type {
+fn root_type(name: &'static str, schema: &'static Schema) -> &'static Type {
     let implied = ["apiVersion", "kind", "metadata"];
-    let own = schema.properties.iter().filter(|(name, _)| !implied.contains(name));
+    let own = schema.properties.iter().filter(|(name, _)| !implied.contains(&&**name));
     let mut fields: Vec<Field> = own.map(|(field, schema)| field_of(name, field, schema)).collect();
     let meta = type_info::ty(OBJECT_META).expect("ObjectMeta is a built-in type");
 
@@ -239,16 +239,23 @@ fn root_type(name: &'static str, schema: &Schema) -> &'static Type {
     Type::custom(name, fields, false)
 }
 
-fn field_of(owner: &str, name: &'static str, schema: &Schema) -> Field {
+fn field_of(owner: &str, name: &'static str, schema: &'static Schema) -> Field {
     let path = format!("{owner}.{name}");
     // A default identifies a list item that omits one of its keys. Only a scalar can be a key.
     let default = schema.default.as_deref().filter(|default| !default.is_object() && !default.is_array());
     let default = default.map(|default| leak_str(&default.to_string()));
-    Field { default, ..Field::custom(name, shape(&path, schema), schema.list.clone(), schema.atomic) }
+
+    let list = match &schema.list {
+        ListKind::Unmarked => ListKind::Unmarked,
+        ListKind::Atomic => ListKind::Atomic,
+        ListKind::Set => ListKind::Set,
+        ListKind::Map(keys) => ListKind::Map(keys.iter().map(AsRef::as_ref).collect()),
+    };
+    Field { default, ..Field::custom(name, shape(&path, schema), list, schema.atomic) }
 }
 
 /// Converts a schema to a shape. `path` becomes the name of the type if the schema has properties.
-fn shape(path: &str, schema: &Schema) -> Shape {
+fn shape(path: &str, schema: &'static Schema) -> Shape {
     let leak = |shape: Shape| -> &'static Shape { Box::leak(Box::new(shape)) };
     match schema.json_type {
         JsonType::String => Shape::String,
@@ -292,7 +299,7 @@ impl Kind {
     /// Fails if a value has the wrong type. Values of custom kinds are validated later.
     pub fn conform(&self, object: &mut Value) -> Result<Vec<String>, DecodeError> {
         match self.hooks.custom {
-            Some(custom) => prune::resource(object, &custom.schema),
+            Some(custom) => prune::resource(object, custom.schema),
             None => strict::conform(object, type_info::ty(self.type_name)),
         }
     }
@@ -300,7 +307,7 @@ impl Kind {
     /// Prunes unknown fields from a custom resource. Does nothing for built-in kinds.
     pub(crate) fn prune(&self, object: &mut Value) {
         // This cannot fail: stored objects have valid metadata.
-        _ = self.hooks.custom.map(|custom| prune::resource(object, &custom.schema));
+        _ = self.hooks.custom.map(|custom| prune::resource(object, custom.schema));
     }
 
     /// Prunes and defaults a stored custom resource against the current CRD. As upstream, defaults come from the
@@ -313,7 +320,7 @@ impl Kind {
         if let Some(custom) = written.hooks.custom.filter(|custom| custom.has_changed && !is_converted) {
             written.prune(object);
             // A read returns the defaults that fit.
-            _ = prune::default(object, &custom.schema);
+            _ = prune::default(object, custom.schema);
         }
 
         object["apiVersion"] = self.api_version().into();
@@ -333,7 +340,7 @@ impl Kind {
     /// If the defaults of a custom resource exceed their limit.
     pub fn try_default(&self, object: &mut Value) -> Result<(), DefaultsTooLarge> {
         match self.hooks.custom {
-            Some(custom) => _ = prune::default(object, &custom.schema)?,
+            Some(custom) => _ = prune::default(object, custom.schema)?,
             None => _ = type_info::ty(self.type_name).map(|ty| default::apply(object, ty)),
         }
 
@@ -356,9 +363,9 @@ impl Kind {
         }
 
         if let Some(custom) = self.hooks.custom {
-            values::check(object, old, &custom.schema, None, &values::budget(), errors);
-            errors.ratchet(|object, errors| embedded::check(object, &custom.schema, errors), object, old);
-            rules::check(object, old, &custom.schema, errors);
+            values::check(object, old, custom.schema, None, &values::budget(), errors);
+            errors.ratchet(|object, errors| embedded::check(object, custom.schema, errors), object, old);
+            rules::check(object, old, custom.schema, errors);
             if let Some(paths) = &custom.scale {
                 errors.ratchet(|object, errors| scale::validate_paths(object, paths, errors), object, old);
             }

@@ -137,7 +137,7 @@ enum TypeSource {
 
 /// How server-side apply merges a list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum ListKind {
+pub enum ListKind<Key = &'static str> {
     /// Not a list, or a list without a marker, which is treated as atomic.
     #[default]
     Unmarked,
@@ -146,7 +146,7 @@ pub enum ListKind {
     /// A set of unique scalars.
     Set,
     /// Objects identified by these key fields.
-    Map(Box<[&'static str]>),
+    Map(Box<[Key]>),
 }
 
 /// How strategic merge patch treats a field.

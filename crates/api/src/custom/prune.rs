@@ -142,7 +142,7 @@ fn add_defaults(value: &mut Value, schema: &Schema, added: &mut usize) -> Result
                     if *added > DEFAULTS_MAX {
                         return Err(DefaultsTooLarge);
                     }
-                    fields.insert(*name, (**default).clone());
+                    fields.insert(&**name, (**default).clone());
                 }
             }
 

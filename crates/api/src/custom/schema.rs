@@ -8,7 +8,6 @@ use std::sync::LazyLock;
 
 use api_json::Value;
 
-use super::leak_str;
 use super::validation::{self, Validations};
 use crate::bounds;
 use crate::kinds::read::{is_true, items, text};
@@ -35,6 +34,9 @@ const CONSTRAINT_KEYWORDS: &[&str] = &[
     "not",
 ];
 
+/// A list's type. It owns its keys, because validating a CRD reads schemas that are dropped afterwards.
+pub(super) type ListKeys = ListKind<Box<str>>;
+
 /// The schema of one value.
 #[derive(Debug, Default)]
 pub(super) struct Schema {
@@ -45,14 +47,14 @@ pub(super) struct Schema {
     /// `x-kubernetes-embedded-resource`: the value is a resource with its own metadata.
     pub(super) embedded: bool,
     /// Sorted by name.
-    pub(super) properties: Box<[(&'static str, Schema)]>,
+    pub(super) properties: Box<[(Box<str>, Schema)]>,
     /// `additionalProperties`.
     pub(super) additional: Option<Box<Schema>>,
     pub(super) items: Option<Box<Schema>>,
     pub(super) default: Option<Box<Value>>,
     /// For each property that has a default: its index, and the bytes that the default adds to an object.
     pub(super) defaulted: Box<[(usize, usize)]>,
-    pub(super) list: ListKind,
+    pub(super) list: ListKeys,
     pub(super) atomic: bool,
     pub(super) validations: Option<Box<Validations>>,
     /// Whether this schema or a nested one has CEL rules.
@@ -108,7 +110,7 @@ impl Schema {
 
     /// Returns the schema of a declared property.
     pub(super) fn property(&self, name: &str) -> Option<&Self> {
-        let found = self.properties.binary_search_by(|(known, _)| (*known).cmp(name));
+        let found = self.properties.binary_search_by(|(known, _)| (**known).cmp(name));
         found.ok().map(|at| &self.properties[at].1)
     }
 
@@ -129,7 +131,7 @@ impl Schema {
             preserve: is_true(raw, "/x-kubernetes-preserve-unknown-fields"),
             embedded: is_true(raw, "/x-kubernetes-embedded-resource"),
             // Sorted, because JSON maps iterate in key order.
-            properties: properties.map(|(name, one)| (leak_str(name), Self::read(one))).collect(),
+            properties: properties.map(|(name, one)| (name.as_str().into(), Self::read(one))).collect(),
             additional: boxed("additionalProperties")
                 .or_else(|| allows_any.then(|| Box::new(Self { preserve: true, ..Self::default() }))),
             items: boxed("items"),
@@ -146,7 +148,7 @@ impl Schema {
             defaulted: Box::default(),
         };
 
-        let added = |(at, (name, property)): (usize, &(&str, Self))| {
+        let added = |(at, (name, property)): (usize, &(Box<str>, Self))| {
             // The two quotes and the colon take three bytes.
             Some((at, name.len() + property.default.as_ref()?.to_string().len() + 3))
         };
@@ -193,14 +195,14 @@ impl JsonType {
     }
 }
 
-fn list(raw: &Value) -> ListKind {
+fn list(raw: &Value) -> ListKeys {
     match text(raw, "/x-kubernetes-list-type") {
         "set" => ListKind::Set,
         "atomic" => ListKind::Atomic,
         "map" => {
             let keys = items(raw, "/x-kubernetes-list-map-keys").iter().filter_map(Value::as_str);
             let mut seen = BTreeSet::new();
-            ListKind::Map(keys.filter(|key| seen.insert(*key)).map(leak_str).collect())
+            ListKind::Map(keys.filter(|key| seen.insert(*key)).map(Box::from).collect())
         }
         _ => ListKind::Unmarked,
     }

@@ -8,6 +8,7 @@ use api_cel::Steps;
 use api_json::Value;
 
 use super::formats;
+use super::schema::ListKeys;
 use super::schema::{JsonType, Schema};
 use crate::field::{Error, Errors, Path};
 use crate::type_info::ListKind;
@@ -126,13 +127,13 @@ fn walk(
 
 /// The items of a stored list of type `map`, indexed by their keys. Empty for other lists, whose items cannot be matched.
 pub(super) struct OldItems<'a> {
-    keys: &'a [&'static str],
+    keys: &'a [Box<str>],
     items: HashMap<Vec<Option<Value>>, &'a Value>,
 }
 
 impl<'a> OldItems<'a> {
     /// Indexes the items of a stored list by their keys. The index is empty unless the list has the type `map`.
-    pub(super) fn new(old: Option<&'a Value>, list: &'a ListKind) -> Self {
+    pub(super) fn new(old: Option<&'a Value>, list: &'a ListKeys) -> Self {
         let (ListKind::Map(keys), Some(Value::Array(old))) = (list, old) else {
             return Self { keys: &[], items: HashMap::new() };
         };
@@ -145,17 +146,17 @@ impl<'a> OldItems<'a> {
         self.items.get(&Self::key(self.keys, item)).copied()
     }
 
-    fn key(keys: &[&str], item: &Value) -> Vec<Option<Value>> {
-        keys.iter().map(|key| item.get(*key).cloned()).collect()
+    fn key(keys: &[Box<str>], item: &Value) -> Vec<Option<Value>> {
+        keys.iter().map(|key| item.get(&**key).cloned()).collect()
     }
 }
 
 /// Rejects duplicate set items and duplicate list-map keys, which would make field ownership ambiguous.
-fn unique(items: &[Value], list: &ListKind, at: &Path<'_>, errors: &mut Errors) {
+fn unique(items: &[Value], list: &ListKeys, at: &Path<'_>, errors: &mut Errors) {
     let keys = |item: &Value| match list {
         ListKind::Set => Some(item.clone()),
         ListKind::Map(keys) => {
-            let found = keys.iter().filter_map(|key| Some(((*key).to_owned(), item.get(*key)?.clone())));
+            let found = keys.iter().filter_map(|key| Some((key.to_string(), item.get(&**key)?.clone())));
             Some(Value::Object(found.collect()))
         }
         _ => None,
