@@ -104,6 +104,34 @@ fn renames_and_holes_cost_only_the_changed_blocks() {
 }
 
 #[test]
+fn hash_tables_grow_with_the_change_and_not_with_the_file() {
+    const BLOCKS: u64 = 1024;
+    const ROUNDS: u64 = 80;
+
+    let group = Group::new(1);
+    let path = group.root(0).join("db");
+    fs::write(&path, noise(0, BLOCKS as usize * BLOCK_BYTES)).unwrap();
+    group.refresh(1);
+
+    let table_bytes = || fs::metadata(group.state(0).join("tables")).unwrap().len();
+    let whole_table = table_bytes();
+
+    // So many rounds use up the extents of the table more than once.
+    let mut written = 0;
+    for round in 2..ROUNDS + 2 {
+        let before = table_bytes();
+        open(&path).write_all_at(&noise(round, 100), round * 37 % BLOCKS * BLOCK).unwrap();
+        assert_eq!(group.refresh(round).bytes, BLOCK);
+
+        // A smaller file was compacted, which writes all of it.
+        written += table_bytes().checked_sub(before).unwrap_or_else(table_bytes);
+    }
+
+    assert!(fs::read(group.replica(0).tree().join("db")).unwrap() == fs::read(&path).unwrap());
+    assert!((whole_table..4 * whole_table).contains(&written), "{written} bytes, and a table has {whole_table}");
+}
+
+#[test]
 fn idle_round_only_reads_metadata_as_root() {
     let group = databases(2);
     let never_paused = Pods(&|_| panic!("the pods were paused"));

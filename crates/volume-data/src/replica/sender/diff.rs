@@ -41,6 +41,7 @@ pub(super) fn diff(
     changes: &mut ChangeWriter<'_>,
     check: &dyn Fn() -> io::Result<()>,
 ) -> io::Result<Table> {
+    let extent_budget = old.extent_budget();
     let mut old = tables.read(old)?;
     let mut diff = Diff { blocks, tables, changes, check, table: Table::default(), run: 0..0 };
 
@@ -49,13 +50,15 @@ pub(super) fn diff(
         for block in batch? {
             // A block of zeros has no hash, so an old row without a new hash is a block that has become zeros.
             while let Some(zeroed) = old.next_before(block.offset)? {
-                diff.add_to_run(zeroed.offset)?;
+                diff.add_to_run(zeroed.block.offset)?;
             }
 
             // This takes the old row at exactly this offset, if there is one.
-            if old.next_before(block.offset + 1)? == Some(block) {
+            if let Some(unchanged) = old.next_before(block.offset + 1)?.filter(|row| row.block == block) {
                 diff.write_run()?;
-                diff.tables.push(&mut diff.table, block)?;
+                if !diff.table.try_reuse(unchanged.number, extent_budget) {
+                    diff.tables.push(&mut diff.table, block)?;
+                }
             } else {
                 diff.add_to_run(block.offset)?;
             }
@@ -63,7 +66,7 @@ pub(super) fn diff(
     }
 
     while let Some(zeroed) = old.next_before(blocks.size)? {
-        diff.add_to_run(zeroed.offset)?;
+        diff.add_to_run(zeroed.block.offset)?;
     }
     diff.write_run()?;
     Ok(diff.table)

@@ -21,7 +21,7 @@ const TABLES: &str = "tables";
 const GROWTH_MAX: u64 = 4;
 
 /// The receiver's copy of a regular file.
-#[derive(Clone, Copy, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct RemoteFile {
     pub(super) slot: Slot,
     pub(super) table: Table,
@@ -93,7 +93,7 @@ impl State {
         let mut files = BTreeMap::new();
         for _ in 0..header.files {
             let (id, file): (FileId, RemoteFile) = read_frame(&mut index)?;
-            checksum.push(&(id, file))?;
+            checksum.push(&(id, &file))?;
             files.insert(id, file);
         }
         if header.root != root || checksum != read_frame(&mut index)? {
@@ -105,7 +105,7 @@ impl State {
         let Header { seed, tree, previous_bytes, .. } = header;
         let mut state = Self { dir: dir.to_owned(), root, seed, tree, previous_bytes, files, tables };
 
-        let used_rows: u64 = state.files.values().map(|file| file.table.rows).sum();
+        let used_rows: u64 = state.files.values().map(|file| file.table.rows()).sum();
         if state.tables.rows > used_rows * GROWTH_MAX {
             state.compact()?;
             state.save(capture)?;
@@ -143,8 +143,8 @@ impl State {
 
         for file in self.files.values_mut() {
             let mut rows = old.read(std::mem::take(&mut file.table))?;
-            while let Some(block) = rows.next_before(u64::MAX)? {
-                self.tables.push(&mut file.table, block)?;
+            while let Some(row) = rows.next_before(u64::MAX)? {
+                self.tables.push(&mut file.table, row.block)?;
             }
         }
         Ok(())
@@ -158,8 +158,9 @@ pub(super) fn settled_tree(dir: &Path, capture: CaptureId) -> Option<Digest> {
     header.is_settled.then_some(header.tree)
 }
 
+/// The name has the version of the index, so that no release reads that of another.
 fn index_path(dir: &Path, capture: CaptureId) -> PathBuf {
-    dir.join(format!("index-{:032x}", capture.instant))
+    dir.join(format!("index-v2-{:032x}", capture.instant))
 }
 
 fn create_tables(dir: &Path) -> io::Result<Tables> {

@@ -254,7 +254,7 @@ impl<'a> Volume<'a> {
     fn write_changes(&mut self, entry: &Entry, file: &File, to: &mut dyn Write, limits: Limits) -> io::Result<()> {
         let size = entry.stamp.size;
         let metadata = metadata_digest(entry)?;
-        let old = self.state.files.get(&entry.stamp.file_id()).copied();
+        let old = self.state.files.get(&entry.stamp.file_id());
         let slot = old.map_or_else(|| Slot(rand::random()), |old| old.slot);
 
         let header = Some(Change::Open { slot, size, path: entry.path.clone() });
@@ -264,7 +264,7 @@ impl<'a> Volume<'a> {
         }
 
         let blocks = Blocks { file, size, seed: self.state.seed };
-        let old_table = old.map(|old| old.table).unwrap_or_default();
+        let old_table = old.map(|old| old.table.clone()).unwrap_or_default();
         let check = || self.job.check().and(limits.check_deadline());
         let table = diff(blocks, old_table, &mut self.state.tables, &mut changes, &check)
             .map_err(|error| context(error, format_args!("copying {:?}", entry.path())))?;
