@@ -2,6 +2,8 @@
 //!
 //! The archive is in the node's own directory, so log collectors see pods come and go as on any other node.
 
+mod trimmer;
+
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -9,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use host_fs::atomic::AtomicFile;
 
+pub use self::trimmer::Trimmer;
 use crate::files::{ARCHIVE, COMPRESSED, LogFile, PODS, dirs, files, nanos, parts};
 use crate::labels;
 
@@ -126,8 +129,9 @@ pub fn trim(root: &Path, limits: Limits) -> u64 {
         }
     }
 
-    let pod_dirs: BTreeSet<String> = dirs(&archive).into_iter().chain(dirs(&root.join(PODS))).collect();
-    labels::clean(root, |uid| pod_dirs.iter().any(|dir| parts(dir).is_some_and(|[.., dir_uid]| dir_uid == uid)));
+    let pod_dirs = [dirs(&archive), dirs(&root.join(PODS))].concat();
+    let uids: BTreeSet<&str> = pod_dirs.iter().filter_map(|dir| parts(dir)).map(|[.., uid]| uid).collect();
+    labels::clean(root, |uid| uids.contains(uid));
     freed
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use api_views::Pod;
 use kubelet_core::config::Retention;
-use monitoring_logs::retention::{self, Limits};
+use monitoring_logs::retention::{self, Limits, Trimmer};
 use tracing::{debug, info};
 
 use crate::context::KubeletPaths;
@@ -67,20 +67,26 @@ impl LogArchive {
         Self { root, live: paths.logs.clone(), collected: paths.collected.clone() }
     }
 
-    /// Archives the logs of deleted pods, given by directory name, and trims the archive.
-    pub(crate) async fn add_pods(&self, dirs: BTreeSet<String>, retention: Retention) {
+    /// Archives the logs of deleted pods, given by directory name, and trims the archive when that is due.
+    pub(crate) async fn add_pods(&self, dirs: BTreeSet<String>, retention: Retention, trimmer: &mut Trimmer) {
         let archive = self.clone();
         let limits = limits(retention);
 
+        // After a failure, the default makes the next round measure the archive again.
+        let mut moved = std::mem::take(trimmer);
         let archived = blocking(move || {
             for dir in dirs {
                 archive.add_pod(&dir);
+                moved.on_pod_archived(&archive.root, &dir);
             }
             log_links::clean(&archive.collected);
-            Ok(retention::trim(&archive.root, limits))
+            moved.trim_if_due(&archive.root, limits, retention.age);
+            Ok(moved)
         });
-        if let Err(error) = archived.await {
-            debug!(%error, "cannot archive pod logs");
+
+        match archived.await {
+            Ok(updated) => *trimmer = updated,
+            Err(error) => debug!(%error, "cannot archive pod logs"),
         }
     }
 

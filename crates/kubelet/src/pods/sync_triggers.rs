@@ -10,6 +10,7 @@ use api_client::{Informer, Key};
 use api_views::Pod;
 use container_runtime::{ContainerEvent, ContainerId, ContainerRuntime, Events};
 use futures::StreamExt;
+use monitoring_logs::retention::Trimmer;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tracing::{info, warn};
@@ -216,6 +217,7 @@ impl Resync {
         let mut ticks = interval(RESYNC);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut clock_steps = clock::steps();
+        let mut trimmer = Trimmer::default();
 
         for round in (0..SETTLED_ROUNDS).cycle() {
             tokio::select! {
@@ -232,7 +234,7 @@ impl Resync {
             }
 
             if let Some(dirs) = orphans::logs(&self.paths, &self.pods, &self.cache) {
-                LogArchive::new(&self.paths).add_pods(dirs, self.node_info.get().config.logs).await;
+                LogArchive::new(&self.paths).add_pods(dirs, self.node_info.get().config.logs, &mut trimmer).await;
             }
         }
     }
