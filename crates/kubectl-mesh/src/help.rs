@@ -41,6 +41,11 @@ pub fn grouped(root: Command) -> Command {
     root.help_template(format!("{template}\n{header}Options:{header:#}\n{{options}}{{after-help}}"))
 }
 
+/// Returns whether `mesh` has a command of this name.
+pub fn is_command(name: &str) -> bool {
+    GROUPS.iter().any(|group| group.commands.contains(&name))
+}
+
 fn first_sentence(command: &Command) -> String {
     let about = command.get_about().map(ToString::to_string).unwrap_or_default();
     about.split(". ").next().unwrap_or_default().to_owned()

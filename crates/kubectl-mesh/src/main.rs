@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::Result;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use kubectl_mesh::args::ClusterArgs;
 use kubectl_mesh::command::backup::{self, BackupCommand, SaveArgs};
@@ -11,6 +12,9 @@ use kubectl_mesh::target::Target;
 
 /// The subcommands that work only with the node on this machine.
 const NODE_COMMANDS: [&str; 1] = ["unfence"];
+
+/// What `mesh backup` and `mesh check` accept, and the plugin does not.
+const MESH_ARGUMENTS: [&str; 3] = ["verify", "--pre", "--manifests"];
 
 /// Manage a Mesh cluster from any machine that has its kubeconfig. To run or remove a node, use `mesh` on that node.
 #[derive(Debug, Parser)]
@@ -37,7 +41,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let matches = command_line().get_matches();
+    let matches = command_line().try_get_matches().unwrap_or_else(|error| refer_to_mesh(error).exit());
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
 
     match run(cli.command).and_then(|()| cli_common::out::ensure_written()) {
@@ -62,6 +66,21 @@ fn run(command: Command) -> Result<()> {
 
 fn command_line() -> clap::Command {
     kubectl_mesh::help::grouped(without_local_node(Cli::command()))
+}
+
+/// Replaces the error for something that only `mesh` offers. clap would suggest `remove` for `restore`.
+fn refer_to_mesh(error: clap::Error) -> clap::Error {
+    match error.get(ContextKind::InvalidSubcommand).or(error.get(ContextKind::InvalidArg)) {
+        Some(ContextValue::String(word)) if needs_mesh(word) => clap::Error::raw(
+            ErrorKind::InvalidSubcommand,
+            format!("`{word}` needs a node or Linux, so this plugin lacks it: run the command with `mesh`\n"),
+        ),
+        _ => error,
+    }
+}
+
+fn needs_mesh(word: &str) -> bool {
+    MESH_ARGUMENTS.contains(&word) || (kubectl_mesh::help::is_command(word) && !Command::has_subcommand(word))
 }
 
 /// Hides what needs a node on this machine, and ignores `MESH_DATA_DIR`. Like kubectl, the plugin follows the kubeconfig
@@ -90,6 +109,24 @@ mod tests {
     fn help_offers_nothing_that_needs_a_local_node() {
         command_line().debug_assert();
         assert_no_local_node(&mut command_line());
+    }
+
+    #[test]
+    fn commands_that_the_plugin_lacks_refer_to_mesh() {
+        let cases = [
+            ("leave", true),
+            ("restore file", true),
+            ("backup verify file", true),
+            ("check --pre", true),
+            ("stats", false),
+            ("token status", false),
+        ];
+
+        for (arguments, is_referred) in cases {
+            let line = format!("kubectl-mesh {arguments}");
+            let error = refer_to_mesh(command_line().try_get_matches_from(line.split(' ')).unwrap_err());
+            assert_eq!(error.to_string().contains("with `mesh`"), is_referred, "{arguments}: {error}");
+        }
     }
 
     #[test]

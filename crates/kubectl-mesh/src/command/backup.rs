@@ -71,8 +71,13 @@ pub async fn save(SaveArgs { output, force, at }: SaveArgs) -> Result<()> {
         "a backup is binary and cannot be written to a terminal: redirect it to a file or a pipe"
     );
     // Fail before the node does the work. `write` checks again when it renames the file.
-    if let Some(path) = output.as_deref().filter(|_| !to_stdout && !force) {
-        ensure!(!path.exists(), "{} exists: choose another name, or overwrite it with --force", path.display());
+    if let Some(path) = output.as_deref().filter(|_| !to_stdout) {
+        ensure!(!path.is_dir(), "{} is a directory: name a file in it", path.display());
+        ensure!(
+            force || !path.exists(),
+            "{} exists: choose another name, or overwrite it with --force",
+            path.display()
+        );
     }
 
     let (info, mut frames) = Target::select(&at).await?.stream::<BackupInfo>(&Request::Backup).await?;

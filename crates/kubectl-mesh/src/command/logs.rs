@@ -26,6 +26,9 @@ pub struct LogsArgs {
     /// A pod's name, or a label selector such as `app=web,tier!=cache` [default: all pods]
     #[arg(value_name = "POD|SELECTOR")]
     pub(crate) selector: Option<String>,
+    /// A label selector, as for kubectl
+    #[arg(short = 'l', long = "selector", value_name = "SELECTOR", conflicts_with = "selector")]
+    labels: Option<String>,
     /// Namespace [default: the kubeconfig's namespace]
     #[arg(short, long)]
     pub(crate) namespace: Option<String>,
@@ -83,8 +86,18 @@ pub(crate) async fn run(mut args: LogsArgs) -> Result<()> {
         colours: colours(),
     };
     let path = path(&args, &server.namespace);
-    let show = |lines: &[&[u8]]| print!("{}", lines.iter().filter_map(|line| style.show(line)).collect::<String>());
-    lines(&server, &path, show).await
+    let mut is_empty = true;
+    let show = |lines: &[&[u8]]| {
+        let text: String = lines.iter().filter_map(|line| style.show(line)).collect();
+        is_empty &= text.is_empty();
+        print!("{text}");
+    };
+    lines(&server, &path, show).await?;
+
+    if is_empty && !style.json {
+        eprintln!("No log lines found.");
+    }
+    Ok(())
 }
 
 /// Streams the response and passes each batch of complete lines to `take`.
@@ -127,6 +140,7 @@ fn path(args: &LogsArgs, namespace: &str) -> String {
 
     let optional = [
         ("labelSelector", &args.selector),
+        ("labelSelector", &args.labels),
         ("pod", &args.pod),
         ("container", &args.container),
         ("node", &args.node),
@@ -196,6 +210,7 @@ mod tests {
             assert_eq!(path(&args, "mine"), format!("/mesh/v1/logs?{expect}"), "{line}");
         };
         check("mesh logs", "namespace=mine");
+        check("mesh logs -l app", "namespace=mine&labelSelector=app");
         check(
             "mesh logs app=web -n prod --grep a|b --grep c",
             "namespace=prod&labelSelector=app%3Dweb&grep=a%7Cb&grep=c",

@@ -49,7 +49,13 @@ pub(crate) async fn run(is_client_only: bool, args: &ClusterArgs) -> Result<()> 
 
 /// Returns the version of the node or cluster that serves commands, or `None` if there is neither.
 async fn server_version(args: &ClusterArgs) -> Result<Option<Version>> {
-    let git_version = match Target::find(&args.at).await? {
+    // `mesh` may be about to create the first cluster. The plugin is of no use without a kubeconfig.
+    let target = match local::registered() {
+        Some(_) => Target::find(&args.at).await?,
+        None => Some(Target::select(&args.at).await?),
+    };
+
+    let git_version = match target {
         None => return Ok(None),
         Some(Target::Remote(remote)) => remote.version().await?,
         Some(Target::Local(data_dir)) => {

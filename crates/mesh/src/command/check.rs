@@ -7,6 +7,7 @@ use cli_common::text::{Output, printable};
 use kubectl_mesh::command::check;
 use kubectl_mesh::target::Target;
 use node_base::data_dir::state::MachineState;
+use node_base::data_dir::waiting;
 
 use crate::check::pre;
 use crate::cli::{KubeconfigArgs, NodeArgs, TargetArgs};
@@ -35,9 +36,11 @@ async fn find_target(api: KubeconfigArgs, node: &NodeArgs, data_dir: &Path) -> R
     }
 
     match Target::find(&args).await {
-        // A stopped member does not get the preflight checks: the user should see that it is not running.
+        // A stopped member, or a machine that waits for its cluster, does not get the preflight checks: the user should
+        // see why it is not running.
         Ok(Some(Target::Local(dir)))
             if !MachineState::read(&dir).is_ok_and(|state| state.has_node())
+                && waiting::reason(&dir).is_none()
                 && !admin_socket::running(&dir).await? =>
         {
             Ok(None)
