@@ -172,8 +172,17 @@ impl Sandbox {
     /// Opens an existing sandbox.
     pub(crate) fn open(name: &str) -> Result<Self> {
         check_prerequisites(name)?;
-        Self::find(name)?
-            .with_context(|| format!("dev cluster {name:?} not found: create it with `mesh dev up --name {name}`"))
+        Self::find(name)?.with_context(|| {
+            let advice =
+                Self::choose_another().unwrap_or_else(|| format!("create it with `mesh dev up --name {name}`"));
+            format!("dev cluster {name:?} not found: {advice}")
+        })
+    }
+
+    /// Returns the advice for a name that matches no sandbox, or `None` if there are none.
+    pub(crate) fn choose_another() -> Option<String> {
+        let names = Self::all().ok().filter(|names| !names.is_empty())?;
+        Some(format!("choose one of {} with --name", names.join(", ")))
     }
 
     fn find(name: &str) -> Result<Option<Self>> {

@@ -362,7 +362,10 @@ fn down(names: &[String], output: Output) -> Result<()> {
                 removed.push(json!({ "name": name, "killed": killed }));
                 lines.push(format!("{name}: {killed} processes killed, all data removed"));
             }
-            None => lines.push(format!("{name}: no such cluster")),
+            None => {
+                let advice = Sandbox::choose_another().map(|advice| format!("; {advice}")).unwrap_or_default();
+                lines.push(format!("{name}: no such cluster{advice}"));
+            }
         }
     }
 

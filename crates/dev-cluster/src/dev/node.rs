@@ -370,6 +370,12 @@ impl Node<'_> {
             }
         };
 
+        // A removed node tells the user to delete its membership, and then to replace it.
+        if join.is_some() && MachineState::read(&self.data_dir()).is_ok_and(|state| state == MachineState::FormerMember)
+        {
+            command.arg("--replace");
+        }
+
         command.args(["--name", &self.name()]);
         command.arg("--data-dir").arg(self.data_dir()).arg("--state-dir").arg(self.state_dir());
         command.arg("--containerd-socket").arg(self.socket()).arg("--chaos-hooks").arg(self.hooks());
