@@ -2,7 +2,7 @@
 
 /// Parses an image reference and returns its full form, or `None` if it is invalid.
 pub fn reference(text: &str) -> Option<String> {
-    image_format::reference::parse(text).ok().map(|reference| reference.whole())
+    image_format::reference::parse(text).ok().map(|reference| reference.to_string())
 }
 
 /// Parses text as each file that creating or collecting a container reads: SELinux contexts, a shim's command line, and

@@ -2,11 +2,10 @@
 
 use std::fmt;
 
-use oci_spec::distribution::ParseError;
 use serde::{Deserialize, Serialize};
 
 use crate::go_json;
-use crate::reference;
+use crate::reference::{self, ParseError};
 use crate::spec::{Descriptor, Manifest, sha256};
 
 /// The registry name of pushed images. It is never contacted. `.internal` is reserved for private use, so a pushed

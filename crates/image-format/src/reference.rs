@@ -1,12 +1,12 @@
 //! Parses image references such as `nginx` and `registry.example:5000/team/app:1.2@sha256:...`.
 //!
-//! `oci-spec` has a parser too, but its regular expression permanently uses 7 MiB of memory.
+//! `oci-spec` has a parser too, but its regular expression permanently uses 7 MiB of memory, and it
+//! would slow down the build of `kubectl-mesh`.
 //!
 //! See <https://pkg.go.dev/github.com/distribution/reference>.
 
+use std::fmt;
 use std::net::Ipv6Addr;
-
-use oci_spec::distribution::{ParseError, Reference};
 
 /// The default registry, its legacy name, and its namespace for official images.
 const HUB: &str = "docker.io";
@@ -24,6 +24,66 @@ const DIGESTS: &[(&str, usize)] = &[("sha256", 64), ("sha384", 96), ("sha512", 1
 
 /// Minimum hex digits of a digest of any algorithm.
 const DIGITS_MIN: usize = 32;
+
+/// Why a text is not a reference. The messages are those of Go's parser.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum ParseError {
+    #[error("invalid checksum digest length")]
+    DigestInvalidLength,
+    #[error("unsupported digest algorithm")]
+    DigestUnsupported,
+    #[error("repository name must have at least one component")]
+    NameEmpty,
+    #[error("repository name must not be more than {NAME_BYTES_MAX} characters")]
+    NameTooLong,
+    #[error("invalid reference format")]
+    ReferenceInvalidFormat,
+}
+
+/// A fully qualified reference. It has a tag, a digest or both.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reference {
+    registry: String,
+    repository: String,
+    tag: Option<String>,
+    digest: Option<String>,
+}
+
+impl Reference {
+    /// Returns the registry's host, with its port if it has one.
+    pub fn registry(&self) -> &str {
+        &self.registry
+    }
+
+    /// Returns the path within the registry, such as `library/nginx`.
+    pub fn repository(&self) -> &str {
+        &self.repository
+    }
+
+    /// Returns the tag, which is `latest` if the text had neither a tag nor a digest.
+    pub fn tag(&self) -> Option<&str> {
+        self.tag.as_deref()
+    }
+
+    /// Returns the digest, as `ALGORITHM:HEX`.
+    pub fn digest(&self) -> Option<&str> {
+        self.digest.as_deref()
+    }
+}
+
+impl fmt::Display for Reference {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}/{}", self.registry, self.repository)?;
+        if let Some(tag) = &self.tag {
+            write!(out, ":{tag}")?;
+        }
+        if let Some(digest) = &self.digest {
+            write!(out, "@{digest}")?;
+        }
+        Ok(())
+    }
+}
 
 /// Parses a reference and fills in the default registry, namespace and tag.
 ///
@@ -52,11 +112,8 @@ pub fn parse(text: &str) -> Result<Reference, ParseError> {
         }
     }
 
-    Ok(match (tag.map(str::to_owned), digest.map(str::to_owned)) {
-        (Some(tag), Some(digest)) => Reference::with_tag_and_digest(registry, repository, tag, digest),
-        (None, Some(digest)) => Reference::with_digest(registry, repository, digest),
-        (tag, None) => Reference::with_tag(registry, repository, tag.unwrap_or_else(|| "latest".to_owned())),
-    })
+    let tag = tag.or(digest.is_none().then_some("latest"));
+    Ok(Reference { registry, repository, tag: tag.map(str::to_owned), digest: digest.map(str::to_owned) })
 }
 
 /// Splits at the first `separator`, if there is one.
@@ -155,7 +212,7 @@ mod tests {
     #[test]
     fn fills_in_defaults() {
         let digest = "a".repeat(64);
-        let check = |text: &str, expect: &str| assert_eq!(parse(text).expect(text).whole(), expect);
+        let check = |text: &str, expect: &str| assert_eq!(parse(text).expect(text).to_string(), expect);
 
         check("busybox", "docker.io/library/busybox:latest");
         check("index.docker.io/team/app", "docker.io/team/app:latest");
@@ -206,7 +263,11 @@ mod tests {
             // The library treats an uppercase host as a namespace.
             let host = text.split_once('/').map_or("", |(host, _)| host);
             prop_assume!(!host.contains('A') || host.contains(['.', ':']));
-            prop_assert_eq!(parse(&text), text.parse::<Reference>());
+
+            let ours = parse(&text).map(|ours| (ours.registry().to_owned(), ours.to_string()));
+            let theirs = text.parse::<oci_spec::distribution::Reference>();
+            let theirs = theirs.map(|theirs| (theirs.registry().to_owned(), theirs.whole()));
+            prop_assert_eq!(ours.map_err(|error| error.to_string()), theirs.map_err(|error| error.to_string()));
         }
     }
 }

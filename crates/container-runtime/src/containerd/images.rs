@@ -52,13 +52,13 @@ pub(super) struct LocalImage {
 
 /// Returns the fully qualified form of a reference.
 pub(crate) fn full(reference: &str) -> Result<String, RuntimeError> {
-    let invalid = |error: oci_spec::distribution::ParseError| RuntimeError::Invalid {
+    let invalid = |error: image_format::reference::ParseError| RuntimeError::Invalid {
         field: "image",
         value: reference.to_owned(),
         reason: error.to_string(),
     };
 
-    Ok(reference::parse(reference).map_err(invalid)?.whole())
+    Ok(reference::parse(reference).map_err(invalid)?.to_string())
 }
 
 /// Returns the chain IDs of an image's layers, from the bottom up.
@@ -117,7 +117,7 @@ impl Containerd {
                 continue;
             }
 
-            let Some(local) = self.load_image(ImageRecord { name: requested.whole(), ..record }).await? else {
+            let Some(local) = self.load_image(ImageRecord { name: requested.to_string(), ..record }).await? else {
                 continue;
             };
             if local.repo_digest == digest || local.image.digest == digest {

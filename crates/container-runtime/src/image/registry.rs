@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use oci_spec::distribution::Reference;
+use image_format::reference::Reference;
 
 use self::repository::{Repository, Resource};
 use crate::{BlobStream, Credentials, PullError, RegistrySources};
@@ -70,7 +70,7 @@ impl Registry {
         identity: Identity<'_>,
         sources: &RegistrySources,
     ) -> Result<Self, PullError> {
-        let full_ref = reference.whole();
+        let full_ref = reference.to_string();
 
         match Repository::new(reference, identity, sources) {
             Ok(repository) => Ok(Self { repository: Arc::new(repository), full_ref }),

@@ -85,7 +85,7 @@ impl Containerd {
     ) -> Result<Image, PullError> {
         let parsed = image_format::reference::parse(reference);
         let invalid = |reason: String| PullError::InvalidReference { reference: reference.to_owned(), reason };
-        let full_ref = parsed.map_err(|error| invalid(error.to_string()))?.whole();
+        let full_ref = parsed.map_err(|error| invalid(error.to_string()))?.to_string();
         let runtime_error = PullError::runtime(&full_ref);
         let unusable = |reason: &str| PullError::Unusable { reference: full_ref.clone(), reason: reason.to_owned() };
 

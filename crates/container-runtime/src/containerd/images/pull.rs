@@ -25,7 +25,7 @@ impl Containerd {
         let parsed = image_format::reference::parse(reference);
         let invalid = |reason: String| PullError::InvalidReference { reference: reference.to_owned(), reason };
         let parsed = parsed.map_err(|error| invalid(error.to_string()))?;
-        let full_ref = parsed.whole();
+        let full_ref = parsed.to_string();
         let runtime_error = PullError::runtime(&full_ref);
 
         let _permit = self.shared.pulls.acquire().await.map_err(|_| invalid("the runtime is closed".to_owned()))?;

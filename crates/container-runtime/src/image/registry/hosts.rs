@@ -276,7 +276,7 @@ mod tests {
         }
 
         let sources = crate::RegistrySources { dirs: vec![dir.path().to_owned()], files: Vec::new() };
-        let found = sources.hosts(&format!("{registry}/app").parse().expect("a reference"));
+        let found = sources.hosts(&image_format::reference::parse(&format!("{registry}/app")).expect("a reference"));
         let bases = match &found {
             Ok(hosts) => hosts.iter().map(|host| host.base.clone()).collect(),
             Err(error) => vec![error.to_string().rsplit('/').next().unwrap_or_default().to_owned()],

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Uri, header, request};
 use http_client::{Body, Origin, basic_auth};
-use oci_spec::distribution::Reference;
+use image_format::reference::Reference;
 use parking_lot::Mutex;
 use tracing::{debug, info};
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use oci_spec::distribution::Reference;
+use image_format::reference::Reference;
 
 use super::hosts::{self, RegistryHost};
 use super::k3s::RegistriesFile;
