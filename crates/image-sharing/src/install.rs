@@ -26,6 +26,9 @@ const INSTALL_TIMEOUT: Duration = Duration::from_secs(1200);
 /// Maximum nodes that fetch one image at once, so that the voters keep capacity for other work.
 const INSTALLS_MAX: usize = 8;
 
+/// How long a member may count as unreachable before a load gives up on it. One that has just joined does for a moment.
+const REACHABLE_GRACE: Duration = Duration::from_secs(5);
+
 declare_calls! {
     /// Makes the callee fetch an image from the voters, and store it under a name.
     INSTALL_IMAGE = Rpc 0x222 for Voters: Message<InstallRequest> => Message<InstallOutcome>;
@@ -127,7 +130,7 @@ pub(crate) async fn on_all_members(handles: &Handles, request: &InstallRequest) 
 }
 
 async fn on_member(handles: &Handles, id: NodeId, request: &InstallRequest) -> InstallOutcome {
-    if id != handles.members.local_id && handles.members.liveness.unreachable_for(id).is_some() {
+    if id != handles.members.local_id && !handles.members.liveness.becomes_reachable(id, REACHABLE_GRACE).await {
         return InstallOutcome::Failed("the node is unreachable".into());
     }
 

@@ -36,6 +36,14 @@ impl Liveness {
         Some(since.elapsed())
     }
 
+    /// Returns whether a member is reachable, or becomes so before its outage has lasted for `grace`.
+    pub async fn becomes_reachable(&self, id: NodeId, grace: Duration) -> bool {
+        let Some(outage) = self.unreachable_for(id) else { return true };
+
+        let mut live = self.live();
+        tokio::time::timeout(grace.saturating_sub(outage), live.wait_for(|live| live.contains(&id))).await.is_ok()
+    }
+
     /// Returns whether a member has been reachable at any time since this process started.
     pub fn has_reached(&self, id: NodeId) -> bool {
         self.reached.lock().contains(&id)
@@ -79,5 +87,21 @@ impl Liveness {
             *before = live;
             changed
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn new_member_gets_time_to_become_reachable() {
+        let liveness = Liveness::default();
+        let joined = async { liveness.set_live([NodeId(1)].into(), Instant::now()) };
+
+        // `join!` polls in order, so the member is still unreachable at first.
+        let (is_reachable, ()) = tokio::join!(liveness.becomes_reachable(NodeId(1), Duration::from_secs(60)), joined);
+        assert!(is_reachable);
+        assert!(!liveness.becomes_reachable(NodeId(2), Duration::ZERO).await);
     }
 }
