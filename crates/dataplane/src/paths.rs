@@ -7,7 +7,7 @@ use net_cluster::router::Path;
 use net_pod::dataplane::{DataplaneCommand, Report};
 use node_base::config::Config;
 
-/// Like [`control`], for pod traffic. It is empty if no data plane responds.
+/// Returns the path of pod traffic to each member. It is empty if no data plane responds.
 pub async fn pods(config: &Config) -> BTreeMap<NodeId, Path> {
     let query = async {
         let mut link = net_pod::dataplane::connect(&config.state_dir, crate::build()).await?;
