@@ -173,9 +173,8 @@ impl Sandbox {
     pub(crate) fn open(name: &str) -> Result<Self> {
         check_prerequisites(name)?;
         Self::find(name)?.with_context(|| {
-            let advice =
-                Self::choose_another().unwrap_or_else(|| format!("create it with `mesh dev up --name {name}`"));
-            format!("dev cluster {name:?} not found: {advice}")
+            let alternative = Self::choose_another().map(|advice| format!(", or {advice}")).unwrap_or_default();
+            format!("dev cluster {name:?} not found: create it with `mesh dev up --name {name}`{alternative}")
         })
     }
 
