@@ -18,6 +18,9 @@
 //! - In the last segment after the durable mark: as far as can be known, this tail was never acknowledged. It is
 //!   discarded with everything after it, and reported as [`CutTail`].
 //!
+//! A segment may end in zeros; see [`Config::prewrite_bytes`]. These rules never use a file's length, so zeros in place
+//! of acknowledged frames are corruption like any other.
+//!
 //! A corrupted or lost acknowledged record is thus mistaken for a torn tail only if the file has no frame from a later
 //! sync *and* `log.mark` is older than the record. That requires a record from the last sync before a power cut, a mark
 //! that had not reached the disk, and corruption of that record. A disk that ignores syncs is detected if the mark or a
@@ -79,11 +82,20 @@ pub struct Config {
     pub pending_bytes: usize,
     /// Disk space reserved for what must be written on a full disk; see [`Log::is_full`].
     pub reserve_bytes: u64,
+    /// How far the newest segment is filled with zeros ahead of small writes, or 0 for not at all. A sync that does not
+    /// extend its file needs no commit of the file system's journal, which is two thirds of what it would write.
+    pub prewrite_bytes: usize,
 }
 
 impl Default for Config {
     fn default() -> Self {
-        Self { segment_bytes: 32 << 20, cache_bytes: 16 << 20, pending_bytes: 64 << 20, reserve_bytes: 0 }
+        Self {
+            segment_bytes: 32 << 20,
+            cache_bytes: 16 << 20,
+            pending_bytes: 64 << 20,
+            reserve_bytes: 0,
+            prewrite_bytes: 0,
+        }
     }
 }
 

@@ -16,6 +16,12 @@ use crate::timings::Timings;
 /// Size of one log segment. Purging frees whole segments, so an idle node's log takes about this much.
 const SEGMENT_BYTES: u64 = 16 << 20;
 
+/// Zeros written ahead of the log's end: enough for a hundred renewals of a Lease.
+const PREWRITE_BYTES: usize = 128 << 10;
+
+/// The same in simulations, whose disks are small.
+const SIMULATED_PREWRITE_BYTES: usize = 8 << 10;
+
 /// Maximum unsynced bytes: a one-second disk stall at 64 MB/s.
 const PENDING_BYTES: usize = 64 << 20;
 
@@ -78,6 +84,7 @@ impl Media {
             cache_bytes: config.cache_bytes,
             pending_bytes: PENDING_BYTES,
             reserve_bytes: if self.blocks() { RESERVE_BYTES } else { SIMULATED_RESERVE_BYTES },
+            prewrite_bytes: if self.blocks() { PREWRITE_BYTES } else { SIMULATED_PREWRITE_BYTES },
         };
         let opened = Log::open(self.disk.clone(), self.keys.clone(), (self.salts)(), bounds);
         let (log, recovery) = opened.map_err(io::Error::other)?;

@@ -23,6 +23,9 @@ use crate::disk::{Disk, DiskError};
 use crate::keys::{KeyRing, Salts};
 use crate::names;
 
+/// Zeros are written ahead only if they last for this many syncs like the current one.
+const PREWRITTEN_SYNCS_MIN: usize = 16;
+
 /// Called on the syncing thread with the duration of each file sync.
 type Observer = Box<dyn Fn(Duration) + Send + Sync>;
 
@@ -54,6 +57,8 @@ struct Writer {
     /// The size of the last attempt to reserve space for a snapshot. A failed attempt is repeated only when the size
     /// changes or files were removed, because it fills the disk for a moment.
     attempted: Option<u64>,
+    /// The end of the zeros that were last written ahead.
+    prewritten: Mark,
 }
 
 /// The work of one sync, taken from the log under one lock.
@@ -104,7 +109,13 @@ impl Log {
         let log = Self {
             disk,
             config,
-            writer: Mutex::new(Writer { generation, mark_prepared: false, reserve, attempted: None }),
+            writer: Mutex::new(Writer {
+                generation,
+                mark_prepared: false,
+                reserve,
+                attempted: None,
+                prewritten: Mark::default(),
+            }),
             inner: Mutex::new(inner),
             observer: OnceLock::new(),
             sync_steps: AtomicU64::default(),
@@ -327,9 +338,9 @@ impl Log {
         };
 
         let needed = batch.chunks.iter().map(|chunk| chunk.bytes.len() as u64).sum();
-        let mut written = self.write(&batch.chunks);
+        let mut written = self.write(writer, &batch.chunks);
         if matches!(written, Err(DiskError::Full { .. })) && writer.reserve.lend(self.disk.as_ref(), needed) {
-            written = self.write(&batch.chunks);
+            written = self.write(writer, &batch.chunks);
         }
         self.next_sync_step();
 
@@ -340,7 +351,7 @@ impl Log {
     }
 
     /// Writes the chunks in order. A segment is durable before the next one's file appears. Safe to repeat.
-    fn write(&self, chunks: &VecDeque<Chunk>) -> Result<(), DiskError> {
+    fn write(&self, writer: &mut Writer, chunks: &VecDeque<Chunk>) -> Result<(), DiskError> {
         for (index, chunk) in chunks.iter().enumerate() {
             self.next_sync_step();
             let file = names::segment(chunk.segment);
@@ -353,6 +364,9 @@ impl Log {
             }
 
             self.disk.write_at(&file, chunk.offset, &chunk.bytes)?;
+            if index + 1 == chunks.len() {
+                self.prewrite(writer, &file, chunk)?;
+            }
 
             // One sync covers all chunks of a segment. It cannot wait until the end, because the next segment's
             // checkpoint declares this one durable.
@@ -362,6 +376,24 @@ impl Log {
             }
         }
         Ok(())
+    }
+
+    /// Writes zeros after the newest chunk, if it has used up the earlier ones.
+    fn prewrite(&self, writer: &mut Writer, file: &str, newest: &Chunk) -> Result<(), DiskError> {
+        let bytes = self.config.prewrite_bytes;
+        let end = Mark { segment: newest.segment, offset: newest.offset + newest.bytes.len() as u64 };
+
+        // The zeros cost as much as the frames that replace them, so only small writes gain.
+        let is_small = newest.bytes.len() < bytes / PREWRITTEN_SYNCS_MIN;
+        if !is_small || end <= writer.prewritten || self.is_full() {
+            return Ok(());
+        }
+
+        writer.prewritten = Mark { offset: end.offset + bytes as u64, ..end };
+        match self.disk.write_at(file, end.offset, &vec![0; bytes]) {
+            Err(DiskError::Full { .. }) => Ok(()),
+            written => written,
+        }
     }
 
     fn sync_segment(&self, file: &str) -> Result<(), DiskError> {

@@ -35,7 +35,7 @@ pub struct CutTail {
     pub file: String,
     /// Offset at which the tail starts.
     pub offset: u64,
-    /// Number of bytes discarded.
+    /// Number of bytes discarded, without any zeros at the end.
     pub bytes: u64,
 }
 
@@ -189,8 +189,10 @@ impl RecoveredLog {
         };
         verdict.map_err(|what| damaged(&head.file, end.offset, Some(self.state.next()), what))?;
 
-        if next.is_none() && end.offset < length {
-            let tail = CutTail { file: head.file.clone(), offset: end.offset, bytes: length - end.offset };
+        // Zeros at the end were written ahead, and are no sign of a crash.
+        let last_written = bytes[end.offset as usize..].iter().rposition(|byte| *byte != 0);
+        if let Some(last_written) = last_written.filter(|_| next.is_none()) {
+            let tail = CutTail { file: head.file.clone(), offset: end.offset, bytes: last_written as u64 + 1 };
             self.report.tail = Some(tail);
         }
 
