@@ -33,6 +33,10 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same for a connection that carries API clients' connections, which must survive a network drop of 8 s.
 const PIPE_ACK_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// A connection is closed if its estimate of the round trip exceeds this. A packet that is in flight while a virtual
+/// machine is suspended yields a sample of hours. QUIC then paces its packets by that estimate, and so hardly sends any.
+const ROUND_TRIP_MAX: Duration = Duration::from_secs(20);
+
 /// One direction of a pair.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Direction {
@@ -230,7 +234,7 @@ impl Progress {
     pub(super) fn decide(&mut self, wants_probe: bool, round_trip: Duration) -> Verdict {
         let waiting = self.waiting.unwrap_or_default();
         let timeout = if self.is_pipe { PIPE_ACK_TIMEOUT } else { ACK_TIMEOUT };
-        if waiting >= timeout + round_trip * 3 {
+        if waiting >= timeout + round_trip * 3 || round_trip > ROUND_TRIP_MAX {
             return Verdict::Close;
         }
 

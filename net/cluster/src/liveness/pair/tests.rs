@@ -214,3 +214,12 @@ fn closes_a_half_open_connection_beside_a_busy_one() {
     }
     assert_eq!((line.open_connections(), line.has_suspected()), ([1, 1], false));
 }
+
+#[test]
+fn connection_that_was_in_use_during_a_jump_of_the_monotonic_clock_is_closed() {
+    // The estimate moves by an eighth of each sample.
+    let after_jump = Duration::from_secs(85 * 86_400) / 8;
+
+    assert_eq!(Progress::default().decide(false, after_jump), Verdict::Close);
+    assert_eq!(Progress::default().decide(false, Duration::from_secs(10)), Verdict::Keep);
+}
