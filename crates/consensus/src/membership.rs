@@ -73,6 +73,8 @@ pub struct Follower {
     pub caught_up: bool,
     /// Whether its disk was rolled back. It then does not vote, even as a voter, until it is made a learner.
     pub rolled_back: bool,
+    /// Whether it lacks entries and has stored none for a while.
+    pub is_stalled: bool,
 }
 
 /// This node's view of the Raft group.
@@ -226,6 +228,7 @@ impl Inner {
             // In a short log, even a follower that has never replied is within the allowed lag.
             caught_up: lag <= CAUGHT_UP_LAG && matched > 0,
             rolled_back: self.positions.is_rolled_back(id),
+            is_stalled: self.stalls.is_stalled(id, matched),
         }
     }
 

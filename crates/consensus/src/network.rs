@@ -5,4 +5,5 @@ pub(crate) mod peers;
 pub(crate) mod rpc;
 pub(crate) mod sending;
 pub(crate) mod service;
+pub(crate) mod stalls;
 pub(crate) mod transfer;

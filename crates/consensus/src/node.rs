@@ -1,5 +1,6 @@
 //! Starts and stops one Raft node, and exposes its services and status.
 
+use crate::network::stalls::{self, Stalls};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -124,6 +125,7 @@ pub(crate) struct Inner {
     pub(crate) activity: RequestActivity,
     pub(crate) reads: ReadIndex,
     pub(crate) sending: SnapshotTransfers,
+    pub(crate) stalls: Stalls,
     pub(crate) in_flight: Semaphore,
     /// Notified when a proposal is rejected because this node's disk is full.
     pub(crate) refused_full: Notify,
@@ -217,6 +219,7 @@ impl Node {
             activity: RequestActivity::default(),
             reads: ReadIndex::default(),
             sending,
+            stalls: Stalls::default(),
             in_flight: Semaphore::new(config.proposals_in_flight),
             refused_full: Notify::new(),
             positions,
@@ -239,6 +242,7 @@ impl Node {
         tasks.spawn(membership::finish_changes(inner.clone()));
         tasks.spawn(reporter::run(inner.clone(), startup_position, disk_position));
         tasks.spawn(commit_mark::run(inner.clone()));
+        tasks.spawn(stalls::run(inner.clone()));
 
         Ok(Self { inner, snapshots, timings, tasks: Mutex::new(tasks), is_shutting_down: AtomicBool::new(false) })
     }

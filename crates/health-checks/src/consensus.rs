@@ -121,6 +121,11 @@ fn unreachable_fix(status: &Status, unreachable: &[&str]) -> String {
 
 /// Measures lag from each member's applied index. On the leader, also uses the index that each member has persisted.
 fn replication(diagnostics: &Diagnostics) -> Option<CheckResult> {
+    // In a quiet cluster, a follower can be stalled for days before its lag is large.
+    if let Some(stalled) = diagnostics.problems.iter().flatten().find(|problem| problem.name == "replication") {
+        return fail(stalled.message.clone(), stalled.suggested_fix.clone());
+    }
+
     // A worker receives no log, so its index never advances.
     let replicas = diagnostics.status.members.iter().filter(|member| member.role != Role::Worker);
     let is_replica = |name: &str| replicas.clone().any(|member| member.name == name);
@@ -144,7 +149,7 @@ fn replication(diagnostics: &Diagnostics) -> Option<CheckResult> {
     )
 }
 
-/// Reports the latest consistency check, which the voters run every few minutes.
+/// Reports the latest consistency check, which the voters run periodically.
 fn state(diagnostics: &Diagnostics) -> Option<CheckResult> {
     let audit = diagnostics.audit.as_ref()?;
     if audit.others.is_empty() {

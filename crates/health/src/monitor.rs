@@ -88,6 +88,8 @@ impl Monitor {
         *health.problems.outdated_members.lock() = outdated;
 
         let mut suspected = Vec::from_iter(readiness::check_voter(&health.node, store, &health.members, api));
+        suspected.extend(readiness::check_followers(store, &health.members));
+
         let mut overlay = OverlayState::Off;
         // Hundreds of simulated nodes share one machine, and have no data plane.
         if health.node.config.machine.is_none() {

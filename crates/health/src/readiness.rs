@@ -60,6 +60,27 @@ pub(crate) fn check_voter(node: &LocalNode, store: &Store, members: &Members, ap
     Some(Problem::fail("ready", why, fix))
 }
 
+/// On the leader, reports each member that is reachable but stores no log entries.
+pub(crate) fn check_followers(store: &Store, members: &Members) -> Vec<Problem> {
+    let peers = members.peers.load();
+    let mut problems = Vec::new();
+
+    for follower in store.raft.status().followers.iter().filter(|follower| follower.is_stalled) {
+        let Some(peer) = peers.get(follower.id) else { continue };
+        // These causes are listed already.
+        if members.liveness.unreachable_for(peer.id).is_some() || members.liveness.has_hung_disk(peer.id) {
+            continue;
+        }
+
+        let name = &peer.name;
+        let message = format!("{name} is reachable but stores no log entries, so its state is out of date");
+        let fix =
+            format!("run `mesh check` on {name} to test its disk and its paths; if that passes, restart mesh there");
+        problems.push(Problem::fail("replication", message, fix).about(name));
+    }
+    problems
+}
+
 /// Connects to this node's own API port. It sends no data, so a non-voter forwards nothing.
 pub(crate) async fn check_port(node: &LocalNode, members: &Members) -> Option<Problem> {
     let address = local_api_address(node.config.api_listen, members);

@@ -340,6 +340,10 @@ impl Dial for Endpoint {
         self.shared.pool.send_heartbeat(to, protocol, payload)
     }
 
+    fn disconnect(&self, to: NodeId, protocol: Protocol) {
+        self.shared.pool.disconnect(to, protocol);
+    }
+
     fn pace(&self, to: NodeId) -> Pace {
         self.shared.router.pace(to)
     }

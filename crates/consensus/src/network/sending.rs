@@ -37,6 +37,10 @@ impl SnapshotTransfers {
         TransferGuard { transfers: self.clone(), follower: to }
     }
 
+    pub(crate) fn is_running(&self, to: NodeId) -> bool {
+        self.0.lock().get(&to).is_some_and(|transfer| transfer.ended.is_none())
+    }
+
     /// Returns the last index of each snapshot that a follower will continue from.
     pub(crate) fn needed(&self) -> Vec<u64> {
         let mut transfers = self.0.lock();

@@ -79,7 +79,7 @@ impl Transfers {
         self.replies.lock().get(&follower).copied()
     }
 
-    fn is_active(&self) -> bool {
+    pub(crate) fn is_active(&self) -> bool {
         let last_activity = self.last_received().max(*self.sending.lock());
         last_activity.is_some_and(|at| at.elapsed() < STALL_LIMIT)
     }

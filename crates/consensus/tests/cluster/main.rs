@@ -3,6 +3,7 @@
 mod disks;
 mod elections;
 mod idle;
+mod stalls;
 mod switchboard;
 
 use std::collections::BTreeSet;

@@ -28,6 +28,8 @@ pub(crate) struct Switchboard {
     pub(crate) requests: Arc<AtomicUsize>,
     /// Whether each node is at a site of its own.
     pub(crate) is_distant: Arc<AtomicBool>,
+    /// The nodes to which Raft's connection opens no more channels until it is replaced. Datagrams still arrive.
+    pub(crate) stuck: Arc<Mutex<BTreeSet<NodeId>>>,
 }
 
 /// One node's connection to the switchboard.
@@ -96,6 +98,10 @@ impl Dial for Line {
         if self.board.is_distant.load(Ordering::Relaxed) { Pace::Distant } else { Pace::Local }
     }
 
+    fn disconnect(&self, to: NodeId, _: Protocol) {
+        self.board.stuck.lock().remove(&to);
+    }
+
     fn send_heartbeat(&self, to: NodeId, protocol: Protocol, payload: u64) -> bool {
         self.reach(to).is_some_and(|handlers| {
             handlers.on_heartbeat(self.caller(), protocol, payload);
@@ -105,7 +111,8 @@ impl Dial for Line {
     }
 
     fn open(&self, to: NodeId, protocol: Protocol, method: Method) -> BoxFuture<'_, Result<Channel, DialError>> {
-        let handlers = self.reach(to);
+        let is_stuck = protocol == Protocol::Raft && self.board.stuck.lock().contains(&to);
+        let handlers = self.reach(to).filter(|_| !is_stuck);
         let from = self.from;
         let mut plugged = self.board.plugged.subscribe();
         Box::pin(async move {

@@ -198,6 +198,13 @@ impl Pool {
         }
     }
 
+    /// Closes one connection to a member, if it is established.
+    pub(crate) fn disconnect(&self, member: NodeId, protocol: Protocol) {
+        if let Some(Ok(dialed)) = self.slots.lock().get(&(member, protocol)).and_then(Shared::peek) {
+            dialed.connection.close(code::TIMEOUT, b"no progress");
+        }
+    }
+
     /// Closes the connections to a member, except those to these addresses and those that the router keeps working.
     pub(crate) fn disconnect_except(&self, member: NodeId, addresses: &[SocketAddr]) {
         let mut connections = Vec::from_iter(self.durable.connections().remove(&member));

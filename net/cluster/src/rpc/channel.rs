@@ -253,6 +253,9 @@ pub trait Dial: Send + Sync + 'static {
         false
     }
 
+    /// Closes the connection of this protocol to a member, with all of its channels. The next call dials again.
+    fn disconnect(&self, _to: NodeId, _protocol: Protocol) {}
+
     /// Returns how much idle traffic the line to a member can afford.
     fn pace(&self, _to: NodeId) -> Pace {
         Pace::Local
