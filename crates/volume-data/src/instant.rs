@@ -115,6 +115,9 @@ pub(crate) trait Passes {
     /// Copies while the writers run, to prepare for a pause of at most `limit`.
     fn copy_ahead(&mut self, limit: Option<Duration>) -> io::Result<Ahead<Self::Listing>>;
 
+    /// Calls [`Staging::flush`] for each volume.
+    fn flush(&self) -> io::Result<()>;
+
     /// Copies the rest while the writers are stopped.
     fn copy_paused(&mut self, limits: Limits) -> io::Result<Vec<Self::Listing>>;
 }
@@ -124,6 +127,10 @@ impl Passes for &mut [Volume<'_>] {
 
     fn copy_ahead(&mut self, limit: Option<Duration>) -> io::Result<Ahead<Listing>> {
         copy_ahead(self, limit.map_or(SHORT_PASS, |limit| SHORT_PASS.min(limit / 2)))
+    }
+
+    fn flush(&self) -> io::Result<()> {
+        self.iter().try_for_each(Volume::flush)
     }
 
     fn copy_paused(&mut self, limits: Limits) -> io::Result<Vec<Listing>> {
@@ -170,6 +177,10 @@ impl<'a> Capturer<'a> {
             };
             if limit.is_some_and(|limit| fastest_pass / speedup > limit) {
                 return Err(CaptureError::TooSlow(fastest_pass).into());
+            }
+
+            if limit.is_some() {
+                passes.flush()?;
             }
 
             pauses += 1;

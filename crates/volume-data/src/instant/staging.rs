@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rustix::fs::ioctl_ficlone;
 use tempfile::{NamedTempFile, TempPath};
@@ -60,6 +60,27 @@ impl Staging {
         crate::volume_dir::remove(path)?;
         fs::create_dir_all(path)?;
         Ok(Self { path: path.to_owned(), job: job.clone() })
+    }
+
+    /// Writes back the dirty pages that cloning a file would otherwise wait for while the writers are stopped.
+    pub(crate) fn flush(&self) -> io::Result<()> {
+        /// Each flush leaves what was written meanwhile, which is less unless the writers outrun the disk.
+        const FLUSHES_MAX: usize = 3;
+        const SHORT_FLUSH: Duration = Duration::from_millis(50);
+
+        if !self.has_reflinks()? {
+            return Ok(());
+        }
+
+        let directory = File::open(&self.path)?;
+        for _ in 0..FLUSHES_MAX {
+            let started = Instant::now();
+            rustix::fs::syncfs(&directory)?;
+            if started.elapsed() < SHORT_FLUSH {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Returns whether copies can share their blocks with the originals, as on XFS and btrfs.

@@ -85,6 +85,10 @@ impl<'a> Volume<'a> {
         Ok(())
     }
 
+    pub(super) fn flush(&self) -> io::Result<()> {
+        self.staging.flush()
+    }
+
     pub(super) fn list(&self) -> io::Result<Listing> {
         self.walk(Limits::default(), &mut |_, _, _| Ok(()))
     }

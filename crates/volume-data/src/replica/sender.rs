@@ -161,6 +161,10 @@ impl Passes for Round<'_> {
         Ok(Ahead::Busy { fastest_pass })
     }
 
+    fn flush(&self) -> io::Result<()> {
+        self.volumes.iter().try_for_each(|volume| volume.staging.flush())
+    }
+
     fn copy_paused(&mut self, limits: Limits) -> io::Result<Vec<Listing>> {
         self.has_paused = true;
 

@@ -71,7 +71,7 @@ pub(super) struct Volume<'a> {
     has_reflinks: bool,
     reflinks: HashMap<FileId, Reflink>,
     spool: Option<Spool>,
-    staging: Staging,
+    pub(super) staging: Staging,
 }
 
 impl<'a> Volume<'a> {
@@ -204,7 +204,7 @@ impl<'a> Volume<'a> {
             return false;
         }
 
-        // Cloning takes no longer if more has changed.
+        // Once the file is flushed, cloning takes no longer if more has changed.
         if self.has_reflinks {
             return true;
         }
