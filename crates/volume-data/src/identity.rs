@@ -92,8 +92,17 @@ impl VolumeDir {
         let has_attribute = set_attribute(&live, &mark)?;
         live.sync_all()?;
 
+        // While the file is only a spare, it is overwritten in place. Replacing it costs the disk twenty times as much.
+        let path = self.work().join(FILE);
+        if has_attribute && attribute(&path)?.is_some() && fs::metadata(&path)?.len() <= mark.len() as u64 {
+            let mut file = File::options().write(true).open(&path)?;
+            file.write_all(mark.as_bytes())?;
+            file.sync_data()?;
+            return Ok(generation);
+        }
+
         create_private(&self.work())?;
-        let mut file = AtomicFile::create(&self.work().join(FILE), 0o600)?;
+        let mut file = AtomicFile::create(&path, 0o600)?;
         file.write_all(mark.as_bytes())?;
         if has_attribute {
             set_attribute(file.as_file(), &mark)?;

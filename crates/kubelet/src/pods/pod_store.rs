@@ -3,10 +3,12 @@
 //!
 //! The files are encrypted with the node's disk key, because they contain Secrets.
 
+use api::kinds::storage_class::LOCAL_GENERATION;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use api::meta;
 use api_json::Value;
@@ -21,9 +23,14 @@ mod files;
 #[cfg(test)]
 mod tests;
 
+/// A volume's generation rises with each refresh of its replica. That alone causes a write at most this often. The
+/// generation on disk is a lower bound, so an earlier one still admits the volume.
+const GENERATION_PERIOD: Duration = Duration::from_secs(60);
+
 /// The last known pods and the objects that they reference.
 pub struct PodStore {
     files: Mutex<Files>,
+    written_at: Mutex<Option<Instant>>,
     checkpoint: RwLock<Option<Checkpoint>>,
 }
 
@@ -57,6 +64,26 @@ impl Checkpoint {
             objects: objects.into_iter().map(|object| (key(&object), object)).collect(),
         }
     }
+
+    fn is_same_but_generations(&self, other: &Self) -> bool {
+        let is_same = |(one, other): (&Arc<Value>, &Arc<Value>)| {
+            one == other
+                || (meta::kind(one) == "PersistentVolume" && without_generation(one) == without_generation(other))
+        };
+
+        self.pods == other.pods
+            && self.objects.keys().eq(other.objects.keys())
+            && self.objects.values().zip(other.objects.values()).all(is_same)
+    }
+}
+
+/// Returns a PersistentVolume without the fields that a new generation changes.
+fn without_generation(volume: &Value) -> Value {
+    let mut volume = volume.clone();
+    meta::set(&mut volume, "resourceVersion", None);
+    meta::set(&mut volume, "managedFields", None);
+    volume["metadata"]["annotations"][LOCAL_GENERATION] = Value::Null;
+    volume
 }
 
 impl std::fmt::Debug for PodStore {
@@ -75,7 +102,7 @@ impl PodStore {
             None
         });
 
-        Self { files: Mutex::new(files), checkpoint: RwLock::new(checkpoint) }
+        Self { files: Mutex::new(files), written_at: Mutex::default(), checkpoint: RwLock::new(checkpoint) }
     }
 
     /// Returns whether a checkpoint was loaded or saved.
@@ -119,7 +146,18 @@ impl PodStore {
         let checkpoint = Checkpoint::new(pods, objects);
 
         let mut files = self.files.lock();
-        files.write(&checkpoint)?;
+        let mut written_at = self.written_at.lock();
+        let is_recent = written_at.is_some_and(|at| at.elapsed() < GENERATION_PERIOD);
+        let can_wait =
+            is_recent && self.checkpoint.read().as_ref().is_some_and(|old| old.is_same_but_generations(&checkpoint));
+
+        if !can_wait {
+            // After a failure, the next call must write even if it changes nothing.
+            *written_at = None;
+            files.write(&checkpoint)?;
+            *written_at = Some(Instant::now());
+        }
+
         *self.checkpoint.write() = Some(checkpoint);
         Ok(())
     }

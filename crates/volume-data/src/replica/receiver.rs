@@ -4,6 +4,7 @@ mod directory;
 mod intake;
 mod journal;
 mod pool;
+mod record;
 mod validation;
 
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -11,8 +12,10 @@ use std::path::PathBuf;
 
 use tracing::warn;
 
-use self::directory::{Directory, Pending};
+use self::directory::Directory;
 use self::intake::Intake;
+use self::journal::Changes;
+use self::record::Pending;
 use super::Replica;
 use super::lock::lock_all;
 use super::protocol::{BUFFER_BYTES, CaptureId, Reply, Request, VERSION, unexpected};
@@ -36,6 +39,12 @@ impl From<ReplicaError> for io::Error {
     fn from(error: ReplicaError) -> Self {
         Self::other(error)
     }
+}
+
+/// The new capture of one replica.
+struct Received {
+    pending: Pending,
+    changes: Changes,
 }
 
 pub(super) fn receive(
@@ -93,7 +102,7 @@ fn receive_round(replicas: &[Replica], number: u64, from: &mut impl Read, to: &m
     dirs.iter_mut().try_for_each(finish_previous_round)?;
 
     match receive_changes(&dirs, number, from, to) {
-        Ok(Some(pending)) => commit(&mut dirs, pending),
+        Ok(Some(received)) => commit(&mut dirs, &received),
         Ok(None) => Ok(()),
         Err(error) => {
             // If this fails, the next round or recovery tries again.
@@ -139,7 +148,7 @@ fn receive_changes(
     number: u64,
     from: &mut impl Read,
     to: &mut impl Write,
-) -> io::Result<Option<Vec<Pending>>> {
+) -> io::Result<Option<Vec<Received>>> {
     let mut intakes = dirs.iter().map(Intake::new).collect::<io::Result<Vec<_>>>()?;
     reply(to, &Reply::Captures(intakes.iter().map(Intake::base).collect()))?;
 
@@ -161,24 +170,23 @@ fn receive_changes(
         return Err(unexpected());
     }
 
-    let mut pending = Vec::new();
+    let mut received = Vec::new();
     for (volume, intake) in intakes.into_iter().enumerate() {
         let has_journal = !intake.is_unchanged();
-        if has_journal {
-            intake.finish()?;
-        }
-        pending.push(Pending { id: CaptureId { instant, volume }, number, has_journal, is_committed: false });
+        let changes = if has_journal { intake.finish()? } else { Changes::Content };
+        let pending = Pending { id: CaptureId { instant, volume }, number, has_journal, is_committed: false };
+        received.push(Received { pending, changes });
     }
-    Ok(Some(pending))
+    Ok(Some(received))
 }
 
 /// Prepares the new capture in all replicas, commits it, and applies it to their trees.
 ///
 /// Each step is durable in all replicas before the next begins, because they may be on different disks.
-fn commit(dirs: &mut [Directory], pending: Vec<Pending>) -> io::Result<()> {
-    dirs.iter_mut().zip(pending).try_for_each(|(dir, pending)| dir.set_pending(Some(pending)))?;
+fn commit(dirs: &mut [Directory], received: &[Received]) -> io::Result<()> {
+    dirs.iter_mut().zip(received).try_for_each(|(dir, new)| dir.set_pending(Some(new.pending)))?;
     dirs.iter_mut().try_for_each(Directory::commit)?;
-    dirs.iter_mut().try_for_each(Directory::apply)?;
+    dirs.iter_mut().zip(received).try_for_each(|(dir, new)| dir.apply_as(new.changes))?;
     dirs.iter().try_for_each(Directory::remove_leftovers)
 }
 

@@ -101,3 +101,24 @@ fn many_writes_each_run_once_and_report_a_failure() {
         assert_eq!(result.unwrap_err().to_string(), "full");
     }
 }
+
+#[test]
+fn a_volumes_generation_alone_is_not_written_at_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = || PodStore::open(dir.path(), SealKey::from_bytes([1; 32]));
+    let volume = |generation: &str, node: &str| {
+        let annotations = api_json::json!({ LOCAL_GENERATION: generation, "node": node });
+        let metadata = api_json::json!({ "name": "pv", "resourceVersion": generation, "annotations": annotations });
+        Arc::new(api_json::json!({ "kind": "PersistentVolume", "metadata": metadata }))
+    };
+    let held_by = |store: &PodStore| store.object("PersistentVolume", "", "pv");
+
+    let store = open();
+    store.save(Vec::new(), vec![volume("1", "a")]).unwrap();
+    store.save(Vec::new(), vec![volume("2", "a")]).unwrap();
+    assert_eq!(held_by(&store), Some(volume("2", "a")));
+    assert_eq!(held_by(&open()), Some(volume("1", "a")));
+
+    store.save(Vec::new(), vec![volume("3", "b")]).unwrap();
+    assert_eq!(held_by(&open()), Some(volume("3", "b")));
+}

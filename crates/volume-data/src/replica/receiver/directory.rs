@@ -16,44 +16,17 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-use host_fs::atomic::AtomicFile;
-use serde::{Deserialize, Serialize};
-
+use super::journal::Changes;
 use super::pool::Pool;
+use super::record::{Capture, Pending, Record};
 use super::{ReplicaError, crash_point, journal};
 use crate::context;
-use crate::entry::{Kind, Time, read_frame, write_frame};
+use crate::entry::{Entry, Kind, Time};
 use crate::job::Job;
 use crate::replica::Replica;
 use crate::replica::hashing::Digest;
-use crate::replica::protocol::CaptureId;
 use crate::scan::scan;
 use crate::volume_dir::{create_private, remove, sync};
-
-/// The capture that a tree holds.
-#[derive(Clone, Copy, Serialize, Deserialize)]
-pub(super) struct Capture {
-    pub(super) id: CaptureId,
-    pub(super) number: u64,
-    digest: Digest,
-}
-
-/// A capture that is durable, but not yet in the tree.
-#[derive(Clone, Copy, Serialize, Deserialize)]
-pub(super) struct Pending {
-    pub(super) id: CaptureId,
-    pub(super) number: u64,
-    /// False if only other volumes of the group have changed.
-    pub(super) has_journal: bool,
-    /// Until this is set, the tree is untouched.
-    pub(super) is_committed: bool,
-}
-
-#[derive(Clone, Copy, Default, Serialize, Deserialize)]
-struct Record {
-    capture: Option<Capture>,
-    pending: Option<Pending>,
-}
 
 pub(super) struct Directory {
     pub(super) tree: PathBuf,
@@ -68,12 +41,7 @@ impl Directory {
         let inode = fs::metadata(&tree).map_err(|error| context(error, tree.display()))?.ino();
         let state = replica.0.join(format!("state/v1-{inode}"));
 
-        let record = match fs::read(state.join("record")) {
-            // A damaged record makes the replica incomplete, which the next round repairs.
-            Ok(bytes) => read_frame(&mut &bytes[..]).unwrap_or_default(),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Record::default(),
-            Err(error) => return Err(error),
-        };
+        let record = Record::read(&state.join("record"))?;
         Ok(Self { tree, pool: Pool::new(&state), state, record })
     }
 
@@ -104,6 +72,14 @@ impl Directory {
             digest.push(&(&entry.path, &entry.kind, entry.stamp.modified, access, file))
         })?;
         Ok(digest)
+    }
+
+    /// Hashes the tree as [`push_shape`] does.
+    pub(super) fn shape(&self) -> io::Result<Digest> {
+        let mut shape = Digest::default();
+        let root = File::open(&self.tree)?;
+        scan(&root, Time::NEVER, &Job::default(), &mut |entry, _, _| push_shape(&mut shape, entry, entry.stamp.inode))?;
+        Ok(shape)
     }
 
     /// Returns the capture, if a tree with this digest holds one.
@@ -142,12 +118,17 @@ impl Directory {
 
     /// Brings the tree to the committed capture, if one is pending.
     pub(super) fn apply(&mut self) -> io::Result<()> {
+        self.apply_as(Changes::Any)
+    }
+
+    /// Like [`Self::apply`], for the round that has written the journal, and so knows what it changes.
+    pub(super) fn apply_as(&mut self, changes: Changes) -> io::Result<()> {
         let Some(pending) = self.record.pending.filter(|pending| pending.is_committed) else { return Ok(()) };
 
         let digest = match self.record.capture {
             Some(previous) if !pending.has_journal => previous.digest,
             _ => {
-                journal::apply(&self.journal(), &self.pool, &self.tree)
+                journal::apply(&self.journal(), &self.pool, &self.tree, changes)
                     .map_err(|error| context(error, format_args!("updating {}", self.tree.display())))?;
                 self.digest()?
             }
@@ -169,6 +150,9 @@ impl Directory {
         }
 
         // After a crash, the record that no longer needs the journal may not be durable yet.
+        if self.record.capture.is_some() {
+            File::open(self.state.join("record"))?.sync_data()?;
+        }
         sync(&self.state)?;
 
         // The files of an interrupted first copy stay, so that it can resume.
@@ -180,13 +164,22 @@ impl Directory {
     }
 
     fn store(&mut self, record: Record) -> io::Result<()> {
-        let mut file = AtomicFile::create(&self.state.join("record"), 0o644)?;
-        write_frame(&mut file, &record)?;
-        crash_point();
-
-        file.commit()?;
+        record.write(&self.state.join("record"))?;
         self.record = record;
         crash_point();
         Ok(())
     }
+}
+
+/// Hashes everything about an entry except the content, size and mtime of a regular file, which has this `inode`.
+pub(super) fn push_shape(shape: &mut Digest, entry: &Entry, inode: u64) -> io::Result<()> {
+    let is_file = entry.kind == Kind::File;
+    let access = (entry.mode, entry.uid, entry.gid, &entry.attributes);
+    shape.push(&(
+        &entry.path,
+        &entry.kind,
+        access,
+        is_file.then_some(inode),
+        (!is_file).then_some(entry.stamp.modified),
+    ))
 }

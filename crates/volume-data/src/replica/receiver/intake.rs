@@ -3,12 +3,13 @@
 //! A committed journal cannot be undone, so whatever would keep it from being applied must be rejected here.
 
 use std::collections::HashMap;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, BufWriter, Seek, SeekFrom, Write};
+use std::os::unix::fs::MetadataExt;
 
 use super::ReplicaError;
-use super::directory::Directory;
-use super::journal::{Step, is_unmodified};
+use super::directory::{Directory, push_shape};
+use super::journal::{Changes, Step, is_unmodified};
 use super::pool::{remove_if_unused, write_content};
 use super::validation::{TreeValidator, try_attributes};
 use crate::entry::{Entry, Kind, write_frame};
@@ -17,6 +18,10 @@ use crate::replica::hashing::Digest;
 use crate::replica::protocol::{BUFFER_BYTES, CaptureId, Change, Content, RUN_BYTES_MAX, Slot, unexpected};
 use crate::scan::{link_count, proc_path};
 use crate::space;
+use crate::volume_dir::sync;
+
+/// A round that changes more entries than this syncs the whole file system instead of each file.
+const SYNCED_FILES_MAX: usize = 32;
 
 pub(super) struct Intake<'a> {
     dir: &'a Directory,
@@ -30,6 +35,10 @@ pub(super) struct Intake<'a> {
     /// About how much disk space the tree gains when the journal is applied.
     growth_bytes: u64,
     validator: TreeValidator,
+    /// The shape of the new tree so far.
+    shape: Digest,
+    /// The entries of changed files, which may be hard links.
+    changed_entries: usize,
 }
 
 struct OpenFile {
@@ -48,6 +57,8 @@ impl<'a> Intake<'a> {
             sizes: HashMap::new(),
             growth_bytes: 0,
             validator: TreeValidator::default(),
+            shape: Digest::default(),
+            changed_entries: 0,
         })
     }
 
@@ -78,22 +89,28 @@ impl<'a> Intake<'a> {
         step.map_or(Ok(()), |step| write_frame(journal, &step))
     }
 
-    /// Makes the journal and the new files durable.
-    pub(super) fn finish(mut self) -> io::Result<()> {
+    /// Makes the journal and the new files durable, and returns what the journal changes.
+    pub(super) fn finish(mut self) -> io::Result<Changes> {
         if !self.validator.has_root() {
             return Err(unexpected());
         }
 
+        let is_small = self.base().is_some() && self.changed_entries <= SYNCED_FILES_MAX;
+        let changes = if is_small && self.dir.shape()? == self.shape { Changes::Content } else { Changes::Any };
+
         let journal = self.journal()?;
         write_frame(journal, &Step::End)?;
         journal.flush()?;
-        rustix::fs::syncfs(journal.get_ref())?;
+        match changes {
+            Changes::Any => rustix::fs::syncfs(journal.get_ref())?,
+            Changes::Content => journal.get_ref().sync_all().and_then(|()| sync(&self.dir.state))?,
+        }
 
         self.check_growth()?;
         if self.dir.digest()? != self.digest {
             return Err(ReplicaError::Modified(self.dir.tree.clone()).into());
         }
-        Ok(())
+        Ok(changes)
     }
 
     fn journal(&mut self) -> io::Result<&mut BufWriter<File>> {
@@ -147,6 +164,7 @@ impl<'a> Intake<'a> {
         self.validator.push(&entry)?;
         if entry.kind != Kind::File {
             try_attributes(&entry, &self.dir.state)?;
+            push_shape(&mut self.shape, &entry, 0)?;
             return Ok(Step::Create(entry));
         }
 
@@ -158,6 +176,9 @@ impl<'a> Intake<'a> {
             None if is_unmodified(&self.dir.pool, slot, &entry)? => {}
             None => return Err(ReplicaError::Modified(self.dir.tree.clone()).into()),
         }
+
+        push_shape(&mut self.shape, &entry, fs::metadata(self.dir.pool.path(slot))?.ino())?;
+        self.changed_entries += usize::from(new_size.is_some());
         Ok(Step::File { entry, slot, has_changed: new_size.is_some() })
     }
 

@@ -37,10 +37,22 @@ pub(super) enum Step {
     End,
 }
 
+/// What a journal changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Changes {
+    Any,
+    /// Only the content of a few files that are in the tree already, as most rounds of a database do. Syncing those
+    /// files writes less than syncing the file system.
+    Content,
+}
+
 /// Applies a complete journal, and syncs the result to disk.
-pub(super) fn apply(journal: &Path, pool: &Pool, tree: &Path) -> io::Result<()> {
+pub(super) fn apply(journal: &Path, pool: &Pool, tree: &Path, changes: Changes) -> io::Result<()> {
     let mut journal = BufReader::with_capacity(BUFFER_BYTES, File::open(journal)?);
     let root = apply_content(&mut journal, pool)?;
+    if changes == Changes::Content {
+        return finish_files(&mut journal, pool, tree);
+    }
 
     let pool_dir = File::open(&pool.dir)?;
     let mut names = pool.replace_names()?;
@@ -67,6 +79,29 @@ pub(super) fn apply(journal: &Path, pool: &Pool, tree: &Path) -> io::Result<()> 
 
     names.flush()?;
     writer.finish()
+}
+
+/// Sets the mtime of each changed file and syncs it. All other entries are as the journal describes them.
+fn finish_files(journal: &mut impl Read, pool: &Pool, tree: &Path) -> io::Result<()> {
+    let mut changed = Vec::new();
+    loop {
+        match next_step(journal)? {
+            Step::Create(_) => {}
+            Step::File { entry, slot, has_changed } => {
+                if has_changed {
+                    let file = pool.open(slot)?;
+                    set_metadata(&file, &entry)?;
+                    changed.push(file);
+                }
+                if !is_unmodified(pool, slot, &entry)? {
+                    return Err(ReplicaError::Modified(tree.to_owned()).into());
+                }
+            }
+            // The first sync commits the metadata of all.
+            Step::End => return changed.iter().try_for_each(File::sync_all),
+            Step::Open { .. } | Step::Write { .. } => return Err(damaged()),
+        }
+    }
 }
 
 /// Applies the steps up to the root's entry, and returns that.
