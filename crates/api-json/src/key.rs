@@ -35,7 +35,7 @@ impl Key {
     #[inline]
     pub(crate) fn is(&self, text: &str, fingerprint: u32) -> bool {
         let (Self::Interned(own, _) | Self::Owned(own, _)) = self;
-        *own == fingerprint && self.as_str() == text
+        *own == fingerprint && is_equal(self.as_str().as_bytes(), text.as_bytes())
     }
 
     #[inline]
@@ -68,6 +68,28 @@ pub(crate) fn fingerprint(text: &str) -> u32 {
     }
 }
 
+/// Like `==`, but without a call of `memcmp` for the lengths of most field names.
+#[inline]
+fn is_equal(one: &[u8], other: &[u8]) -> bool {
+    fn has_same_ends<const BYTES: usize>(one: &[u8], other: &[u8]) -> bool {
+        one.first_chunk::<BYTES>() == other.first_chunk() && one.last_chunk::<BYTES>() == other.last_chunk()
+    }
+
+    match one.len() {
+        length if length != other.len() => false,
+        4..8 => has_same_ends::<4>(one, other),
+        8..16 => has_same_ends::<8>(one, other),
+        16..32 => has_same_ends::<16>(one, other),
+        _ => one == other,
+    }
+}
+
+/// Like `cmp`, but without a call of `memcmp` if the first bytes differ.
+#[inline]
+pub(crate) fn compare(one: &str, other: &str) -> Ordering {
+    one.as_bytes().first().cmp(&other.as_bytes().first()).then_with(|| one.cmp(other))
+}
+
 /// Returns the table's copy of a key that looks like a field name. Keys with UIDs, addresses or generated names would
 /// only fill the table, and nearly all of them have a digit or a dash.
 fn intern(text: &str) -> Option<&'static String> {
@@ -85,7 +107,7 @@ fn intern(text: &str) -> Option<&'static String> {
     }
 
     let slots = (0..PROBES).map(|probe| &NAMES[(hash as usize).wrapping_add(probe) % SLOTS]);
-    slots.map(|slot| slot.get_or_init(|| text.to_owned())).find(|name| *name == text)
+    slots.map(|slot| slot.get_or_init(|| text.to_owned())).find(|name| is_equal(name.as_bytes(), text.as_bytes()))
 }
 
 impl Borrow<str> for Key {
@@ -97,7 +119,8 @@ impl Borrow<str> for Key {
 impl PartialEq for Key {
     #[inline]
     fn eq(&self, other: &Self) -> bool {
-        std::ptr::eq(self.as_string(), other.as_string()) || self.as_str() == other.as_str()
+        std::ptr::eq(self.as_string(), other.as_string())
+            || is_equal(self.as_str().as_bytes(), other.as_str().as_bytes())
     }
 }
 
@@ -111,6 +134,27 @@ impl PartialOrd for Key {
 
 impl Ord for Key {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.as_str().cmp(other.as_str())
+        compare(self.as_str(), other.as_str())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fast_comparisons_agree_with_the_standard_ones() {
+        let mut texts = Vec::new();
+        for length in 0..40 {
+            texts.push("a".repeat(length));
+            texts.extend((0..length).map(|at| format!("{}b{}", "a".repeat(at), "a".repeat(length - at - 1))));
+        }
+
+        for one in &texts {
+            for other in &texts {
+                assert_eq!(is_equal(one.as_bytes(), other.as_bytes()), one == other, "{one} {other}");
+                assert_eq!(compare(one, other), one.cmp(other), "{one} {other}");
+            }
+        }
     }
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::{fmt, mem, ops};
 
 use crate::Value;
-use crate::key::{Key, fingerprint};
+use crate::key::{Key, compare, fingerprint};
 
 mod intern;
 mod iter;
@@ -56,7 +56,7 @@ enum Fields {
 }
 
 fn search(fields: &[(Key, Value)], key: &str) -> Result<usize, usize> {
-    fields.binary_search_by(|(name, _)| name.as_str().cmp(key))
+    fields.binary_search_by(|(name, _)| compare(name.as_str(), key))
 }
 
 #[inline]
