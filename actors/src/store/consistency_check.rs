@@ -1,4 +1,4 @@
-//! The consistency check: compares hashes of the voters' state every few minutes and logs an error if they differ. The
+//! The consistency check: compares hashes of the voters' state periodically and logs an error if they differ. The
 //! `membership-core` crate defines what is compared.
 
 use std::sync::Arc;
@@ -15,8 +15,12 @@ use store::{Guard, Revision, Storage, View};
 use supervisor::{Error, Next, Rules, Work};
 use tracing::error;
 
-/// Interval between rounds. Hashing 1 GB of state takes about one second of CPU time.
+/// Interval between rounds for each [`BYTES_PER_PERIOD`] of state. Hashing 1 GB takes about one second of CPU time.
 const PERIOD: Duration = Duration::from_secs(300);
+
+const BYTES_PER_PERIOD: u64 = 8 << 20;
+
+const PERIOD_MAX: Duration = Duration::from_secs(6 * 3600);
 
 /// The hashing speed of a slow machine.
 const SLOW_HASH_BYTES_PER_SECOND: f64 = 200e6;
@@ -106,15 +110,16 @@ impl ConsistencyCheck {
             return Ok(Next::Done);
         };
 
+        let period = clock::scan_period(PERIOD, PERIOD_MAX, self.store.view().await?.bytes(), BYTES_PER_PERIOD);
         let since = *self.since.lock().get_or_insert_with(Instant::now);
-        let remaining = PERIOD.saturating_sub(since.elapsed());
+        let remaining = period.saturating_sub(since.elapsed());
         if !remaining.is_zero() {
             return Ok(Next::After(remaining));
         }
 
         self.store.write(vec![Guard::Term(term)], vec![consistency_check::begin(rand::random())]).await?;
         *self.since.lock() = Some(Instant::now());
-        Ok(Next::After(PERIOD))
+        Ok(Next::After(period))
     }
 }
 

@@ -45,6 +45,14 @@ fn multiple_after(origin: Option<Instant>, moment: Instant, period: Duration) ->
     moment + period - Duration::from_nanos((since.as_nanos() % period.as_nanos().max(1)) as u64)
 }
 
+/// Returns the period of a scan over `size` items, so that its cost per second does not grow with their number. It is
+/// `shortest` for up to `per_period` items, and never longer than `longest`.
+#[must_use]
+pub fn scan_period(shortest: Duration, longest: Duration, size: u64, per_period: u64) -> Duration {
+    let periods = u32::try_from(size.div_ceil(per_period)).unwrap_or(u32::MAX);
+    shortest.saturating_mul(periods).clamp(shortest, longest)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -58,6 +66,14 @@ mod tests {
         {
             let after = |origin| multiple_after(origin, at(moment), Duration::from_millis(period));
             assert_eq!([after(Some(origin)), after(None)], [at(expect), at(moment + period)], "{moment} {period}");
+        }
+    }
+
+    #[test]
+    fn a_larger_scan_runs_less_often() {
+        for (size, seconds) in [(0, 10), (100, 10), (101, 20), (3_000, 300), (u64::MAX, 600)] {
+            let period = scan_period(Duration::from_secs(10), Duration::from_secs(600), size, 100);
+            assert_eq!(period.as_secs(), seconds, "{size} items");
         }
     }
 }

@@ -49,6 +49,11 @@ pub(crate) use triggers::StatusTriggers;
 /// How often the status is computed. Upstream's `nodeStatusUpdateFrequency`.
 const PERIOD: Duration = Duration::from_secs(10);
 
+/// A node with more images than this lists them less often than every [`PERIOD`].
+const IMAGES_PER_PERIOD: u64 = 16;
+
+const IMAGES_PERIOD_MAX: Duration = Duration::from_secs(600);
+
 /// An unchanged status may be written this early, so that it goes with the Lease renewal that is due at the same time.
 const REPORT_TOLERANCE: Duration = Duration::from_secs(1);
 
@@ -130,6 +135,7 @@ pub(crate) struct NodeStatusManager {
     /// Watches this node's Node object.
     informer: Informer,
     written: Mutex<Option<LastWrite>>,
+    images: Mutex<Option<ImageList>>,
     lease: LeaseRenewer,
     ignored_label_warning: Once,
     rejected_metadata_warning: Once,
@@ -144,6 +150,12 @@ struct LastWrite {
     computed: NodeStatus,
     /// The status as the API server stored it, which may omit empty fields.
     stored: NodeStatus,
+}
+
+/// The `images` of the status.
+struct ImageList {
+    entries: Value,
+    due: Instant,
 }
 
 impl LastWrite {
@@ -166,6 +178,7 @@ impl NodeStatusManager {
             registration,
             informer,
             written: Mutex::default(),
+            images: Mutex::default(),
             lease: LeaseRenewer::new(),
             ignored_label_warning: Once::new(),
             rejected_metadata_warning: Once::new(),
@@ -391,6 +404,10 @@ impl NodeStatusManager {
 
     /// Returns the node's images, largest first, as upstream.
     async fn images(&self) -> Option<Value> {
+        if let Some(list) = self.images.lock().as_ref().filter(|list| Instant::now() < list.due) {
+            return Some(list.entries.clone());
+        }
+
         let mut images = self.handles.runtime.images().await.ok()?;
         images.sort_by(|a, b| b.size.cmp(&a.size).then_with(|| a.reference.cmp(&b.reference)));
 
@@ -398,7 +415,12 @@ impl NodeStatusManager {
             let names = image_names(&image.reference, &image.digest);
             json!({ "names": names, "sizeBytes": image.size })
         });
-        Some(entries.collect())
+        let entries: Value = entries.collect();
+
+        // The next run after the list is due may be one period later.
+        let period = clock::scan_period(PERIOD, IMAGES_PERIOD_MAX, images.len() as u64, IMAGES_PER_PERIOD);
+        *self.images.lock() = Some(ImageList { entries: entries.clone(), due: Instant::now() + (period - PERIOD) });
+        Some(entries)
     }
 
     fn record(&self, event: Option<lifecycle_events::NodeEvent>) {

@@ -253,13 +253,15 @@ impl Resync {
     }
 }
 
-/// Returns whether a pod is ready and not being resized, debugged or deleted, so that it needs no frequent resync.
+/// Returns whether a pod is ready or finished, and not being resized, debugged or deleted, so that it needs
+/// no frequent resync.
 fn is_settled(pod: &Pod) -> bool {
     let holds = |condition_type| condition::holds(pod.as_value(), condition_type);
     let is_resizing = holds("PodResizePending") || holds("PodResizeInProgress");
     let is_debugged = !pod.spec().ephemeral_containers().is_empty();
 
-    holds("Ready") && !is_resizing && !is_debugged && !meta::is_being_deleted(pod.as_value())
+    let is_steady = holds("Ready") || api::kinds::pod::is_terminal(pod.as_value());
+    is_steady && !is_resizing && !is_debugged && !meta::is_being_deleted(pod.as_value())
 }
 
 #[cfg(test)]
@@ -269,13 +271,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_ready_pods_with_nothing_pending_are_settled() {
+    fn only_ready_or_finished_pods_with_nothing_pending_are_settled() {
         let pod = |holding: &[&str]| {
             let conditions: Value = holding.iter().map(|kind| json!({ "type": kind, "status": "True" })).collect();
             json!({ "status": { "conditions": conditions } })
         };
         let mut ready = [(); 2].map(|()| pod(&["Ready"]));
         assert!(is_settled(Pod::of(&ready[0])));
+        assert!(is_settled(Pod::of(&json!({ "status": { "phase": "Succeeded" } }))));
         ready[0]["metadata"] = json!({ "deletionTimestamp": "2026-01-01T00:00:00Z" });
         ready[1]["spec"] = json!({ "ephemeralContainers": [{ "name": "debugger" }] });
         let others = [pod(&[]), pod(&["Ready", "PodResizePending"]), pod(&["Ready", "PodResizeInProgress"])];
