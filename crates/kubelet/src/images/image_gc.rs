@@ -63,6 +63,8 @@ impl ImageGc {
         runtime.discard_partial_pulls(&BTreeSet::new()).await?;
         self.remove_while(policy.age, |measured| excess(measured) > 0).await?;
 
+        self.forget_removed().await?;
+
         let remaining = excess(&self.handles.host.info().await);
         if remaining > 0 {
             *self.retry_at.lock() = Some(Instant::now() + RETRY_DELAY);
@@ -93,6 +95,18 @@ impl ImageGc {
             }
         }
 
+        Ok(())
+    }
+
+    /// Deletes the pull records of the images that are gone.
+    async fn forget_removed(&self) -> Result<(), RuntimeError> {
+        let pulled = self.handles.pulled.clone();
+        let arrivals = pulled.arrivals();
+        let listed = self.handles.runtime.images().await?.into_iter().map(|image| image.digest).collect();
+
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || pulled.retain(&listed, arrivals)).await {
+            warn!(%error, "cannot write the image pull records");
+        }
         Ok(())
     }
 

@@ -87,6 +87,9 @@ struct RecordsFile {
     in_progress: BTreeSet<String>,
     /// Records by digest, then by repository.
     images: BTreeMap<String, BTreeMap<String, Access>>,
+    /// Counts the pulls and imports that this process has recorded.
+    #[serde(skip)]
+    arrivals: u64,
 }
 
 impl RecordsFile {
@@ -100,13 +103,14 @@ impl RecordsFile {
     }
 
     fn origin_or_new(&mut self, reference: &str, digest: &str) -> &mut Access {
+        self.arrivals += 1;
         self.images.entry(digest.to_owned()).or_default().entry(repository(reference).to_owned()).or_default()
     }
 
     /// Calls [`Access::adopt_secrets`] if the image has a record. Returns whether that changed the record.
     fn adopt_secrets(&mut self, image: &Image, logins: &[Login]) -> bool {
-        self.origin(&image.reference, &image.digest).is_some()
-            && self.origin_or_new(&image.reference, &image.digest).adopt_secrets(logins)
+        let access = self.images.get_mut(&image.digest).and_then(|names| names.get_mut(repository(&image.reference)));
+        access.is_some_and(|access| access.adopt_secrets(logins))
     }
 }
 
@@ -171,6 +175,25 @@ impl PullRecords {
 
         self.notify_import();
         Ok(())
+    }
+
+    /// Returns the argument of [`Self::retain`]. Call it before listing the images.
+    pub(crate) fn arrivals(&self) -> u64 {
+        self.records.lock().arrivals
+    }
+
+    /// Deletes the records of the images that are not `listed`. Blocking.
+    ///
+    /// An image without a record is open to every pod, so nothing is deleted if one may have arrived since the listing.
+    pub(crate) fn retain(&self, listed: &BTreeSet<String>, arrivals_before: u64) -> io::Result<()> {
+        let mut records = self.records.lock();
+        if records.arrivals != arrivals_before {
+            return Ok(());
+        }
+        records.images.retain(|digest, _| listed.contains(digest));
+        drop(records);
+
+        self.save()
     }
 
     /// Reports that an image was added or replaced other than by the kubelet's own pull.
@@ -383,5 +406,24 @@ mod tests {
         let restarted = open();
         assert!(restarted.may_use("a", &found, &[]));
         assert!(!restarted.may_use("private", &image("private", "other"), &[]));
+    }
+
+    #[test]
+    fn records_of_removed_images_are_deleted_unless_one_may_have_returned() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || PullRecords::open(dir.path().join(NAME), SealKey::from_bytes([1; 32]));
+        let digests = || Vec::from_iter(open().records.lock().images.keys().cloned());
+        let pulled = open();
+        let pull = |digest| pulled.record_pull("reg.test/a:1", &image("a", digest), Some(&who("a"))).unwrap();
+        let listed = BTreeSet::from(["d1".to_owned()]);
+
+        pull("d1");
+        let before_listing = pulled.arrivals();
+        pull("d2");
+        pulled.retain(&listed, before_listing).unwrap();
+        assert_eq!(digests(), ["d1", "d2"]);
+
+        pulled.retain(&listed, pulled.arrivals()).unwrap();
+        assert_eq!(digests(), ["d1"]);
     }
 }
