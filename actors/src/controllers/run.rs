@@ -151,7 +151,10 @@ impl Runner {
 
         let took = began.elapsed();
         if took > SLOW_THRESHOLD {
-            self.cooldowns.lock().insert(key.clone(), began + took * (1 + COOLDOWN_FACTOR));
+            // The key of a deleted object never runs again, so nothing else would remove its entry.
+            let mut cooldowns = self.cooldowns.lock();
+            cooldowns.retain(|_, until| began.saturating_duration_since(*until) < MAX_WRITE_COOLDOWN);
+            cooldowns.insert(key.clone(), began + took * (1 + COOLDOWN_FACTOR));
         }
         let time_until = |at| Duration::try_from(snapshot.now().duration_until(at)).unwrap_or_default();
         Decision {
