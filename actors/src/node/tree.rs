@@ -30,7 +30,7 @@ use node_base::chaos;
 use node_base::handles::Reader;
 use pki::cluster_key::{self, Keeper};
 use pki::recovery_key::{self, RecoveryKeys};
-use pki::{dates, rotation, token_secrets};
+use pki::{dates, expiry, rotation, token_secrets};
 use supervisor::{ActorSystem, Mailbox};
 use volume_manager::lease::renewal::Renewer;
 use volume_manager::lease::{Gate, Leases, LocalPods};
@@ -363,6 +363,9 @@ fn start_pki(branch: &ActorSystem, wiring: &Wiring, wake: &mut WakeUps) -> KeyAc
 
     let dates = wire!(wiring, dates::Dates { store, cluster_key, problems });
     wake.add(branch.reconciler(dates::rules(), dates, identity));
+
+    // Not woken, because nothing is urgent.
+    branch.reconciler(expiry::rules(), wire!(wiring, expiry::Expiry { store, cluster_key }), identity);
 
     let handles = (wiring.store.clone(), wiring.api.clone(), wiring.cluster_key.clone());
     let build = |(store, api, cluster_key)| token_secrets::SecretTokens::new(store, api, cluster_key);

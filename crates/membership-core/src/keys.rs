@@ -26,6 +26,8 @@ pub const ROTATION: &str = "mesh/rotation";
 pub const CREDENTIAL_USAGE: &str = "mesh/credential-usage";
 /// The [`crate::trust::Authorities`] record, present once the CAs have been replaced.
 pub const AUTHORITIES: &str = "mesh/authorities";
+/// The [`crate::trust::Renewal`] record, present while kubeconfigs may outlast their copy of the API CA.
+pub const RENEWAL: &str = "mesh/renewal";
 /// Prefix of [`crate::trust::RevokedUser`] records.
 pub const REVOKED_USERS: &str = "mesh/revoked/users/";
 /// Prefix of [`crate::trust::RevokedCertificate`] records.

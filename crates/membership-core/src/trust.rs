@@ -28,6 +28,16 @@ pub struct Authorities {
     pub since: i64,
 }
 
+/// The renewal of the API CA's certificate, with the same key. Times are in Unix seconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Renewal {
+    /// Kubeconfigs from before this time contain the earlier certificate.
+    pub at: i64,
+    /// When clients stop accepting the earlier certificate.
+    pub earlier_expires: i64,
+}
+
 /// The revocation of one user's certificates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -23,17 +23,20 @@ const RETENTION: Duration = Duration::from_secs(86_400);
 #[error("the cluster has {RECORDS_MAX} unexpired credentials: wait until some expire, or rotate the CAs")]
 pub struct TooManyCredentials;
 
+/// Returns the Unix time before which a credential must have expired for its record to be deleted.
+pub(crate) fn cutoff() -> i64 {
+    let timeline = clock::timeline();
+    timeline.ago(timeline.safe_age(RETENTION)).as_second()
+}
+
 /// Returns the operations that record a credential and delete a batch of obsolete records. A new dashboard session may
 /// also displace others. `trusted` must not be older than `view`.
 ///
 /// # Errors
 /// Fails if there are too many records.
 pub fn record(view: &View, trusted: &AuthorityIds, credential: &Credential) -> Result<Vec<Op>, TooManyCredentials> {
-    let timeline = clock::timeline();
-    let cutoff = timeline.ago(timeline.safe_age(RETENTION)).as_second();
-
     let recorded = issued::all(view);
-    let obsolete = issued::obsolete(&recorded, trusted, cutoff);
+    let obsolete = issued::obsolete(&recorded, trusted, cutoff());
     if recorded.len() - obsolete.len() >= RECORDS_MAX {
         return Err(TooManyCredentials);
     }

@@ -3,6 +3,7 @@
 pub mod certificate;
 pub mod cluster_key;
 pub mod dates;
+pub mod expiry;
 pub mod issuance;
 pub mod recovery_key;
 pub mod revocation;

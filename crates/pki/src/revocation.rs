@@ -141,7 +141,7 @@ async fn view_if_supported(store: &Store) -> Result<View, Error> {
 }
 
 /// Returns the operations that delete revocation records of expired certificates.
-fn delete_expired(view: &View) -> Vec<Op> {
+pub(crate) fn delete_expired(view: &View) -> Vec<Op> {
     let timeline = clock::timeline();
     let cutoff = timeline.ago(timeline.safe_age(RETENTION)).as_second();
 
