@@ -89,6 +89,13 @@ impl Server {
         self.uri.to_string().trim_end_matches('/').to_owned()
     }
 
+    /// Returns when the client certificate expired, if it has and there is no other credential.
+    pub fn expired_at(&self) -> Option<jiff::Timestamp> {
+        let credentials = self.credentials.lock();
+        let identity = credentials.identity.as_ref().filter(|_| credentials.authorization.is_none())?;
+        jiff::Timestamp::from_second(tls_compat::expiry(identity)?).ok().filter(|expiry| *expiry < clock::now())
+    }
+
     /// Sends a GET request, and returns the streaming response.
     pub async fn get(&self, path: &str) -> Result<Response<Body>, Error> {
         let request = Request::get(path).body(Bytes::new());

@@ -23,6 +23,7 @@ pub(crate) mod ping;
 mod pod_ranges;
 mod raft;
 pub(crate) mod revocation;
+mod root_kubeconfig;
 mod secrets;
 pub(crate) mod server;
 pub(crate) mod status;

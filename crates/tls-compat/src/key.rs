@@ -20,6 +20,12 @@ pub fn certified_key(chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'_>
     Ok(CertifiedKey::new(chain, key))
 }
 
+/// Returns the end of the first certificate's validity, in Unix seconds.
+#[must_use]
+pub fn expiry(key: &CertifiedKey) -> Option<i64> {
+    Some(parse(key.cert.first()?)?.validity().not_after.timestamp())
+}
+
 #[cfg(test)]
 mod tests {
     use rustls::pki_types::pem::PemObject;

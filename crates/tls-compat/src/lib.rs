@@ -11,6 +11,6 @@ mod provider;
 mod verifier;
 
 pub use any_client::accept_any_client;
-pub use key::certified_key;
+pub use key::{certified_key, expiry};
 pub use provider::provider;
 pub use verifier::BundleVerifier;

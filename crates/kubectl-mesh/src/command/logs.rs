@@ -2,7 +2,7 @@
 
 mod subject;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use api_json::Value;
 use clap::Args;
 use cli_common::text::{Output, colours, painted, printable};
@@ -119,12 +119,22 @@ pub(super) async fn lines(server: &Server, path: &str, mut take: impl FnMut(&[&[
     Ok(())
 }
 
-/// Finds the API server from a kubeconfig, as kubectl does. Without one, requests credentials from the local node.
+/// Finds the API server from a kubeconfig, as kubectl does. Without one, or if it has expired, requests
+/// credentials from the local node.
 pub(super) async fn server(args: &ClusterArgs) -> Result<Server> {
     let api = &args.at.api;
     let files = api.files();
     if !files.is_empty() {
-        return Ok(Server::of(&kubeconfig_client::read(&files)?, api.context.as_deref())?);
+        let server = Server::of(&kubeconfig_client::read(&files)?, api.context.as_deref())?;
+        let Some(expired_at) = server.expired_at() else { return Ok(server) };
+
+        let expired = format!("the kubeconfig's client certificate expired on {}", expired_at.strftime("%Y-%m-%d"));
+        let advice = format!("{expired}: `mesh kubeconfig` as root on a node prints a new one");
+        ensure!(!api.is_given(), advice);
+
+        let issued = Target::local(args.at.data_dir()).api_server(CERTIFICATE_SECONDS).await.context(advice)?;
+        eprintln!("warning: {expired}; using the node on this machine instead");
+        return Ok(issued);
     }
 
     let issued = Target::select(&args.at).await?.api_server(CERTIFICATE_SECONDS).await;

@@ -47,6 +47,7 @@ impl Server {
         // Dropping the set on return stops these tasks.
         let mut background = tokio::task::JoinSet::new();
         background.spawn(super::api_probe::repeat_failed(node.clone()));
+        background.spawn(super::root_kubeconfig::keep_renewed(node.clone()));
         background.spawn(api_backend::install(node.clone()));
         forward::install(&node);
 
