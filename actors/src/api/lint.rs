@@ -29,7 +29,7 @@ use crate::proxy::routes::ingresses;
 /// The [`apiserver::state::Linter`]: adds invalid values to `errors`, and returns warnings. An invalid value that was
 /// already stored gets only a warning, so that the object can still be updated.
 pub fn lint(view: &View, kind: &Kind, new: &Value, old: Option<&Value>, errors: &mut Errors) -> Vec<String> {
-    let is = |other: &Kind| std::ptr::eq(kind, other);
+    let is = |other: &Kind| kind.is(other);
 
     if is(&INGRESS) {
         return lint_ingress(view, Ingress::of(new), old.map(Ingress::of), errors);

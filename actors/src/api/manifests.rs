@@ -68,11 +68,11 @@ pub fn client(server: &ApiServer) -> Client {
 
 /// Returns an object's kind and its namespace, which defaults to `default`. Returns `None` if the kind is not served.
 #[must_use]
-pub fn locate<'a>(server: &ApiServer, object: &'a Value) -> Option<(&'static Kind, &'a str)> {
+pub fn locate<'a>(server: &ApiServer, object: &'a Value) -> Option<(Kind, &'a str)> {
     let (group, version) = meta::api_version(object).split_once('/').unwrap_or(("", meta::api_version(object)));
-    let kind = server.catalog().borrow().by_kind(group, version, meta::kind(object))?;
+    let kind = server.catalog().borrow().by_kind(group, version, meta::kind(object))?.clone();
 
-    if !kind.namespaced {
+    if !kind.namespaced() {
         return Some((kind, ""));
     }
     match meta::namespace(object) {
@@ -192,7 +192,7 @@ async fn apply(server: &ApiServer, path: &Path) -> Vec<String> {
             continue;
         };
 
-        match client.apply(kind, namespace, object, false).await {
+        match client.apply(&kind, namespace, object, false).await {
             Ok(warnings) => {
                 for warning in warnings {
                     warn!(file = %path.display(), object = name, "{warning}");

@@ -321,7 +321,7 @@ async fn fetch_metrics(run: &Run, autoscaler: &HorizontalPodAutoscaler, scale: &
 
 /// The workload that an autoscaler scales.
 struct Target {
-    kind: &'static Kind,
+    kind: Kind,
     scale: Scale,
 }
 
@@ -331,7 +331,7 @@ impl Target {
         let name = autoscaler.spec().scale_target_ref().name();
 
         let scale = run.client.get_subresource(kind, autoscaler.metadata().namespace(), name, scale::NAME).await?;
-        Ok(Self { kind, scale: scale.into() })
+        Ok(Self { kind: kind.clone(), scale: scale.into() })
     }
 
     /// Writes the new replica count. After a conflict, reads the scale subresource again and retries.
@@ -342,12 +342,12 @@ impl Target {
 
         loop {
             changed["spec"]["replicas"] = rescale.replicas.into();
-            match client.update(self.kind, scale::NAME, &changed).await {
+            match client.update(&self.kind, scale::NAME, &changed).await {
                 Err(error) if error.code() == StatusCode::CONFLICT && attempt < MAX_ATTEMPTS => attempt += 1,
                 result => return result.map(drop),
             }
 
-            changed = client.get_subresource(self.kind, metadata.namespace(), metadata.name(), scale::NAME).await?;
+            changed = client.get_subresource(&self.kind, metadata.namespace(), metadata.name(), scale::NAME).await?;
         }
     }
 }

@@ -130,8 +130,8 @@ async fn approve(
     let review = json!({
         "spec": {
             "resourceAttributes": {
-                "group": CERTIFICATE_SIGNING_REQUEST.group,
-                "resource": CERTIFICATE_SIGNING_REQUEST.plural,
+                "group": CERTIFICATE_SIGNING_REQUEST.group(),
+                "resource": CERTIFICATE_SIGNING_REQUEST.plural(),
                 "subresource": subresource,
                 "verb": "create",
                 "version": "*",

@@ -86,9 +86,9 @@ async fn single(executor: Executor<'_>, action: Action) -> Result<(), Failure> {
 
     let done = match action {
         Action::Create { kind, namespace, object } => {
-            ignore_status(StatusCode::CONFLICT, client.create(kind, &namespace, &object).await)
+            ignore_status(StatusCode::CONFLICT, client.create(&kind, &namespace, &object).await)
         }
-        Action::Update { kind, part, object } => client.update(kind, part, &object).await.map(drop),
+        Action::Update { kind, part, object } => client.update(&kind, part, &object).await.map(drop),
         Action::Patch { target, part, patch, only: preconditions } => {
             self::patch(client, &target, part, &patch, &preconditions).await
         }
@@ -137,7 +137,7 @@ async fn patch(
         Patch::Json(_) => PatchType::JsonPatch,
     };
     let patch = patch.with_preconditions(preconditions);
-    client.patch(target.kind, &target.namespace, &target.name, part, &patch, patch_type).await.map(drop)
+    client.patch(&target.kind, &target.namespace, &target.name, part, &patch, patch_type).await.map(drop)
 }
 
 async fn delete(
@@ -158,7 +158,7 @@ async fn delete(
         options["gracePeriodSeconds"] = seconds.into();
     }
 
-    ignore_status(StatusCode::NOT_FOUND, client.delete(target.kind, &target.namespace, &target.name, &options).await)
+    ignore_status(StatusCode::NOT_FOUND, client.delete(&target.kind, &target.namespace, &target.name, &options).await)
 }
 
 /// Removes a local volume's data. After a failure the outcome is unknown, so the removal is retried.
@@ -190,16 +190,16 @@ pub(super) fn record_event(recorder: &Recorder, event: Event) {
 
 fn describe(action: &Action) -> String {
     let (verb, plural, namespace, name) = match action {
-        Action::Create { kind, namespace, object } => ("create", kind.plural, namespace.as_str(), meta::name(object)),
-        Action::Update { kind, object, .. } => ("update", kind.plural, meta::namespace(object), meta::name(object)),
-        Action::Patch { target, .. } => ("patch", target.kind.plural, &*target.namespace, &*target.name),
+        Action::Create { kind, namespace, object } => ("create", kind.plural(), namespace.as_str(), meta::name(object)),
+        Action::Update { kind, object, .. } => ("update", kind.plural(), meta::namespace(object), meta::name(object)),
+        Action::Patch { target, .. } => ("patch", target.kind.plural(), &*target.namespace, &*target.name),
         Action::Delete { target, .. } | Action::ForceDelete { target, .. } => {
-            ("delete", target.kind.plural, &*target.namespace, &*target.name)
+            ("delete", target.kind.plural(), &*target.namespace, &*target.name)
         }
         Action::DeleteAggregated { namespace, .. } => ("delete", "aggregated objects", namespace.as_str(), "*"),
         Action::Then(first, _) => return describe(first),
         Action::RemoveData { node, handle, .. } => ("remove", "data", &**node, &**handle),
-        Action::SignToken(secret) => ("sign", SECRET.plural, meta::namespace(secret), meta::name(secret)),
+        Action::SignToken(secret) => ("sign", SECRET.plural(), meta::namespace(secret), meta::name(secret)),
         Action::Event(event) => ("record", event.reason, meta::namespace(&event.about), meta::name(&event.about)),
     };
     format!("{verb} {plural} {namespace}/{name}")

@@ -16,12 +16,13 @@ use cluster_view::snapshot::ObjectChange;
 use controllers::{Change, Object, Watch};
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use futures::stream::SelectAll;
+use futures::stream::{AbortHandle, SelectAll, abortable};
 use node_base::handles::{LocalApi, Store};
 use parking_lot::Mutex;
 use store::{Event, Freshness, Record, Scope, Storage, View};
 use supervisor::{Error, Next, Rules, Urgency, Work};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tracing::{debug, error, info};
 
 use super::term_task::TermTask;
@@ -32,6 +33,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// Interval for checking that the feed task is running.
 const PERIOD: Duration = Duration::from_secs(10);
+
+/// How long a kind stays watched after its definition was deleted. The deletions of its last objects may still arrive.
+const DELETED_KIND_GRACE: Duration = Duration::from_secs(10);
 
 /// Returns the supervision settings for [`Feed`].
 pub(crate) fn feed_rules() -> Rules<()> {
@@ -113,13 +117,25 @@ async fn feed(handles: Handles) {
     }
 }
 
+/// A kind whose objects are watched until this is dropped.
+struct WatchedKind {
+    kind: Kind,
+    watch: AbortHandle,
+    /// When it was first missing from the catalog.
+    deleted_at: Option<Instant>,
+}
+
+impl Drop for WatchedKind {
+    fn drop(&mut self) {
+        self.watch.abort();
+    }
+}
+
 /// Enqueues changes until a watch fails. The initial resync runs concurrently, because in a large cluster it takes
 /// longer than a watch can wait.
 async fn follow(store: &Store, api: &LocalApi, queues: &Queues) -> Result<(), Error> {
     let mut catalogs = api.borrow().as_ref().ok_or("the API server stopped")?.server.catalog();
-    // Kinds by key prefix. A kind whose definition was deleted stays, because the deletions of its last objects may
-    // still arrive.
-    let mut kinds = HashMap::new();
+    let mut kinds: HashMap<store::Key, WatchedKind> = HashMap::new();
     let mut changes = SelectAll::new();
     let mut resyncs = JoinSet::new();
 
@@ -127,18 +143,30 @@ async fn follow(store: &Store, api: &LocalApi, queues: &Queues) -> Result<(), Er
         let catalog = catalogs.borrow_and_update().clone();
         let revision = store.view().await?.revision();
 
+        let now = Instant::now();
+        for watched in kinds.values_mut() {
+            watched.deleted_at.get_or_insert(now);
+        }
+
         let mut added = Vec::new();
         for kind in catalog.stored() {
             let prefix = object::prefix(kind, "");
-            if kinds.insert(prefix.clone(), kind).is_none() {
-                let batches = store.raft.watch(Scope { prefix: prefix.clone(), index: None }, revision)?;
-                changes.push(batches.map(move |batch| (prefix.clone(), batch)).boxed());
-                added.push(kind);
+            if let Some(watched) = kinds.get_mut(&prefix) {
+                watched.kind = kind.clone();
+                watched.deleted_at = None;
+                continue;
             }
+
+            let (batches, watch) =
+                abortable(store.raft.watch(Scope { prefix: prefix.clone(), index: None }, revision)?);
+            kinds.insert(prefix.clone(), WatchedKind { kind: kind.clone(), watch, deleted_at: None });
+            changes.push(batches.map(move |batch| (prefix.clone(), batch)).boxed());
+            added.push(kind.clone());
         }
+        kinds.retain(|_, watched| watched.deleted_at.is_none_or(|at| now - at < DELETED_KIND_GRACE));
 
         // The publisher creates the first object of its kind, so no resync finds a key for it.
-        if added.iter().any(|kind| std::ptr::eq(*kind, &CLUSTER_TRUST_BUNDLE)) {
+        if added.iter().any(|kind| kind.is(&CLUSTER_TRUST_BUNDLE)) {
             queues.refresh(controllers::api_trust_bundle::CONTROLLER.name, controllers::Key::default());
         }
 
@@ -150,7 +178,7 @@ async fn follow(store: &Store, api: &LocalApi, queues: &Queues) -> Result<(), Er
             tokio::select! {
                 next = changes.next() => {
                     let (prefix, batch) = next.ok_or("the watches ended")?;
-                    enqueue_batch(store, queues, &catalog, kinds[&prefix], &batch?).await?;
+                    enqueue_batch(store, queues, &catalog, &kinds[&prefix].kind, &batch?).await?;
                 }
                 Some(result) = resyncs.join_next() => result??,
                 changed = catalogs.changed() => break changed.map_err(|_| "the API server stopped")?,
@@ -163,7 +191,7 @@ async fn enqueue_batch(
     store: &Store,
     queues: &Queues,
     catalog: &Catalog,
-    kind: &'static Kind,
+    kind: &Kind,
     batch: &[Arc<Event>],
 ) -> Result<(), Error> {
     let Some(first) = batch.first() else { return Ok(()) };
@@ -182,7 +210,7 @@ impl Queues {
         &self,
         view: &View,
         catalog: &Catalog,
-        kind: &'static Kind,
+        kind: &Kind,
         old: Option<&Record>,
         new: Option<&Record>,
         urgency: Urgency,
@@ -217,7 +245,7 @@ impl Queues {
 /// of the workloads whose pods changed.
 fn changes_workload_spec(change: &ObjectChange<'_>) -> bool {
     let generation = |object: Option<Object>| object.map(|object| meta::generation(&object));
-    matches!(change.kind.group, "apps" | "batch") && generation(change.after()) > generation(change.before())
+    matches!(change.kind.group(), "apps" | "batch") && generation(change.after()) > generation(change.before())
 }
 
 /// Maps a change to keys. A panic skips only this change, so that it does not block other objects.
@@ -225,7 +253,7 @@ fn keys(watch: &Watch, change: &ObjectChange<'_>, controller: &str) -> Vec<contr
     let mut keys = Vec::new();
     let result = catch_unwind(AssertUnwindSafe(|| (watch.keys)(change, &mut keys)));
     if result.is_err() {
-        error!(controller, kind = change.kind.kind, key = ?change.key, "skipping a change because the controller panicked on it");
+        error!(controller, kind = change.kind.kind(), key = ?change.key, "skipping a change because the controller panicked on it");
     }
     keys
 }

@@ -17,8 +17,13 @@ use tokio::time::sleep;
 
 use super::Queues;
 
-/// Interval between the end of one resync and the start of the next.
+/// Interval between the end of one resync and the start of the next, for each [`BYTES_PER_PERIOD`] of state.
 const PERIOD: Duration = Duration::from_secs(600);
+
+const BYTES_PER_PERIOD: u64 = 2 << 20;
+
+/// The longest interval, which is upstream's shortest.
+const PERIOD_MAX: Duration = Duration::from_secs(12 * 3600);
 
 /// Objects that are read from one view.
 const PAGE_SIZE: usize = 64;
@@ -27,16 +32,11 @@ const PAGE_SIZE: usize = 64;
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Enqueues all objects of `kinds` without pausing.
-pub(super) async fn immediately(
-    store: Store,
-    api: LocalApi,
-    queues: Queues,
-    kinds: Vec<&'static Kind>,
-) -> Result<(), Error> {
+pub(super) async fn immediately(store: Store, api: LocalApi, queues: Queues, kinds: Vec<Kind>) -> Result<(), Error> {
     enqueue_all(&store, &api, &queues, kinds, Duration::ZERO).await
 }
 
-/// Resyncs every [`PERIOD`] until reading the store fails.
+/// Resyncs periodically until reading the store fails.
 pub(super) async fn periodically(
     store: &Store,
     api: &LocalApi,
@@ -44,10 +44,11 @@ pub(super) async fn periodically(
     queues: &Queues,
 ) -> Result<(), Error> {
     loop {
-        sleep(PERIOD).await;
+        let bytes = store.view().await?.bytes();
+        sleep(clock::scan_period(PERIOD, PERIOD_MAX, bytes, BYTES_PER_PERIOD)).await;
 
         queues.enqueue_cluster_change(&cluster.read(&store.view().await?));
-        let kinds = snapshot::catalog(api).stored().collect();
+        let kinds = snapshot::catalog(api).stored().cloned().collect();
         enqueue_all(store, api, queues, kinds, PAUSE).await?;
     }
 }
@@ -57,10 +58,10 @@ async fn enqueue_all(
     store: &Store,
     api: &LocalApi,
     queues: &Queues,
-    kinds: Vec<&'static Kind>,
+    kinds: Vec<Kind>,
     pause: Duration,
 ) -> Result<(), Error> {
-    for kind in kinds {
+    for kind in &kinds {
         let catalog = snapshot::catalog(api);
         let visit =
             |view: &View, record: &Record| queues.enqueue(view, &catalog, kind, None, Some(record), Urgency::Backlog);

@@ -198,7 +198,7 @@ impl Run<'_> {
                 self.update_definition(&changed).await
             }
             Step::ReleaseDefinition(changed) => self.update_definition(&changed).await,
-            Step::Rewrite { kind, checkpoint } => self.rewrite_batch(task, kind, checkpoint).await,
+            Step::Rewrite { kind, checkpoint } => self.rewrite_batch(task, &kind, checkpoint).await,
             Step::AwaitResource => {
                 let why = format!("resource {resource:?} does not exist in discovery, or is not stored in the cluster");
                 if task.block() {
@@ -211,14 +211,14 @@ impl Run<'_> {
     }
 
     /// Rewrites the next objects. The scan advances only if all of them were written.
-    async fn rewrite_batch(&self, task: &mut Task, kind: &'static Kind, checkpoint: u64) -> Result<(), ApiError> {
+    async fn rewrite_batch(&self, task: &mut Task, kind: &Kind, checkpoint: u64) -> Result<(), ApiError> {
         let prefix = object::prefix(kind, "");
         let storage_version = kind.stored().api_version();
         let objects = self.view.range(&prefix, task.scan.last_key()).map(|record| StoredObject {
             key: &record.key,
             revision: record.modified.0,
             // A built-in resource has only ever been stored in one version.
-            is_outdated: kind.hooks.custom.is_some() && meta::api_version(&object::decode(record)) != storage_version,
+            is_outdated: kind.custom().is_some() && meta::api_version(&object::decode(record)) != storage_version,
         });
         let batch = task.scan.next_batch(objects, checkpoint);
 
@@ -252,7 +252,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn rewrite(&self, kind: &'static Kind, key: &str) -> Result<(), RewriteError> {
+    async fn rewrite(&self, kind: &Kind, key: &str) -> Result<(), RewriteError> {
         let Some(api::key::Parts { namespace, name, .. }) = api::key::parse(key) else { return Ok(()) };
         let nothing = json!({});
         let write = self.client.patch(kind, namespace, name, "", &nothing, PatchType::MergePatch);

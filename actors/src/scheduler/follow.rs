@@ -58,7 +58,7 @@ impl Change {
         let subject = record.as_ref().or(previous.as_ref())?;
         let parts = api::key::parse(&subject.key)?;
 
-        let key = if kind.namespaced { format!("{}/{}", parts.namespace, parts.name) } else { parts.name.to_owned() };
+        let key = if kind.namespaced() { format!("{}/{}", parts.namespace, parts.name) } else { parts.name.to_owned() };
         Some(Self { kind, key, record, previous })
     }
 

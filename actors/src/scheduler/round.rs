@@ -157,7 +157,7 @@ impl Round {
 
     fn on_change(&mut self, change: Change) {
         let object = change.record.as_deref().map(object::decode);
-        match change.kind.kind {
+        match change.kind.kind() {
             "Pod" => self.on_pod_change(&change.key, change.previous.as_deref(), object),
             "Namespace" => self.on_namespace_change(&change.key, object.as_ref()),
             "Node" => self.on_node_change(&change.key, object.as_ref()),

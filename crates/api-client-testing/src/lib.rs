@@ -71,7 +71,7 @@ impl Cluster {
     }
 
     /// Creates an object as the administrator.
-    pub async fn create(&self, kind: &'static Kind, namespace: &str, object: &Value) -> Value {
+    pub async fn create(&self, kind: &Kind, namespace: &str, object: &Value) -> Value {
         self.admin.create(kind, namespace, object).await.unwrap()
     }
 

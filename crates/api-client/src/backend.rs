@@ -178,7 +178,7 @@ fn list(kind: &Kind, items: &Items) -> Value {
     let objects: Vec<Value> = items.records.iter().map(|record| object::served(kind, record)).collect();
     json!({
         "apiVersion": kind.api_version(),
-        "kind": kind.list_kind,
+        "kind": kind.list_kind(),
         "metadata": { "resourceVersion": items.revision.0.to_string(), "continue": items.continue_token },
         "items": objects,
     })
@@ -187,13 +187,13 @@ fn list(kind: &Kind, items: &Items) -> Value {
 /// Starts a watch through the local pipeline.
 pub(super) async fn watch_local(client: &dyn LocalClient, call: Call) -> Result<LocalWatch, ApiError> {
     let parameters: Vec<(&str, &str)> = call.parameters.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
-    let feed = client.watch(call.kind, &call.namespace, &parameters).await?;
-    Ok(LocalWatch { kind: call.kind, identity: call.identity, feed: Some(feed) })
+    let feed = client.watch(&call.kind, &call.namespace, &parameters).await?;
+    Ok(LocalWatch { kind: call.kind.clone(), identity: call.identity, feed: Some(feed) })
 }
 
 /// A watch on this node's own API.
 pub(super) struct LocalWatch {
-    kind: &'static Kind,
+    kind: Kind,
     identity: ApiIdentity,
     /// `None` after the watch has ended.
     feed: Option<Box<dyn ChangeStream>>,
@@ -219,9 +219,9 @@ impl LocalWatch {
             // A kubelet usually watches only its own objects, so those are not cached.
             _ if self.identity == ApiIdentity::Kubelet => EventCache::encode(&event()),
             Change::Added(record) | Change::Modified(record) => {
-                encoded.get(self.kind, self.identity, record, None, event)
+                encoded.get(&self.kind, self.identity, record, None, event)
             }
-            Change::Deleted(record, at) => encoded.get(self.kind, self.identity, record, Some(*at), event),
+            Change::Deleted(record, at) => encoded.get(&self.kind, self.identity, record, Some(*at), event),
             Change::Bookmark { .. } | Change::Failed(_) => EventCache::encode(&event()),
         }
     }
@@ -229,7 +229,7 @@ impl LocalWatch {
     fn to_event(&self, change: Change) -> WatchEvent {
         match change {
             Change::Added(record) | Change::Modified(record) => {
-                WatchEvent::Put(project(self.identity, object::served(self.kind, &record)).into())
+                WatchEvent::Put(project(self.identity, object::served(&self.kind, &record)).into())
             }
             Change::Deleted(record, revision) => {
                 let mut deleted = object::decode_at(&record, revision);

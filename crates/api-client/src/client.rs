@@ -49,7 +49,7 @@ impl Api {
     ///
     /// # Errors
     /// The API error, or 503 if no voter responds.
-    pub async fn get(&self, kind: &'static Kind, namespace: &str, name: &str) -> Result<Value, ApiError> {
+    pub async fn get(&self, kind: &Kind, namespace: &str, name: &str) -> Result<Value, ApiError> {
         self.call(Call::new(Verb::Get, kind, namespace, name)).await
     }
 
@@ -57,12 +57,7 @@ impl Api {
     ///
     /// # Errors
     /// See [`Api::get`].
-    pub async fn list(
-        &self,
-        kind: &'static Kind,
-        namespace: &str,
-        parameters: &[(&str, &str)],
-    ) -> Result<Value, ApiError> {
+    pub async fn list(&self, kind: &Kind, namespace: &str, parameters: &[(&str, &str)]) -> Result<Value, ApiError> {
         self.call(Call { parameters: owned(parameters), ..Call::new(Verb::List, kind, namespace, "") }).await
     }
 
@@ -72,7 +67,7 @@ impl Api {
     /// See [`Api::get`]. This call is not retried.
     pub async fn watch(
         &self,
-        kind: &'static Kind,
+        kind: &Kind,
         namespace: &str,
         parameters: &[(&str, &str)],
     ) -> Result<EventStream, ApiError> {
@@ -84,7 +79,7 @@ impl Api {
     ///
     /// # Errors
     /// See [`Api::get`].
-    pub async fn create(&self, kind: &'static Kind, namespace: &str, object: &Value) -> Result<Value, ApiError> {
+    pub async fn create(&self, kind: &Kind, namespace: &str, object: &Value) -> Result<Value, ApiError> {
         // A voter that did not respond may have stored the object. With a name of its own, the next would store another.
         let mut body = object.clone();
         if meta::name(object).is_empty() && !meta::generate_name(object).is_empty() {
@@ -100,7 +95,7 @@ impl Api {
     /// See [`Api::get`].
     pub async fn create_subresource(
         &self,
-        kind: &'static Kind,
+        kind: &Kind,
         namespace: &str,
         name: &str,
         part: &str,
@@ -118,7 +113,7 @@ impl Api {
     ///
     /// # Errors
     /// See [`Api::get`].
-    pub async fn update(&self, kind: &'static Kind, part: &str, object: &Value) -> Result<Value, ApiError> {
+    pub async fn update(&self, kind: &Kind, part: &str, object: &Value) -> Result<Value, ApiError> {
         let call = Call::new(Verb::Update, kind, meta::namespace(object), meta::name(object));
         self.call(Call { subresource: part.to_owned(), body: object.clone(), ..call }).await
     }
@@ -129,7 +124,7 @@ impl Api {
     /// See [`Api::get`].
     pub async fn patch(
         &self,
-        kind: &'static Kind,
+        kind: &Kind,
         namespace: &str,
         name: &str,
         part: &str,
@@ -144,13 +139,7 @@ impl Api {
     ///
     /// # Errors
     /// See [`Api::get`].
-    pub async fn delete(
-        &self,
-        kind: &'static Kind,
-        namespace: &str,
-        name: &str,
-        options: &Value,
-    ) -> Result<Value, ApiError> {
+    pub async fn delete(&self, kind: &Kind, namespace: &str, name: &str, options: &Value) -> Result<Value, ApiError> {
         self.call(Call { body: options.clone(), ..Call::new(Verb::Delete, kind, namespace, name) }).await
     }
 
@@ -162,7 +151,7 @@ impl Api {
             match self.backend.call(call.clone()).await {
                 Err(error) if is_retryable(call.verb, &error) => {
                     debug!(
-                        verb = call.verb.as_str(), resource = call.kind.plural, %error,
+                        verb = call.verb.as_str(), resource = call.kind.plural(), %error,
                         "API call failed; retrying in {backoff:?}"
                     );
                     tokio::time::sleep(backoff.mul_f64(0.5 + rand::random::<f64>())).await;

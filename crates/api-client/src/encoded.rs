@@ -14,8 +14,8 @@ use super::wire::{ApiIdentity, WireEvent};
 const CACHE_BYTES: usize = 8 << 20;
 const CACHE_TTL: Duration = Duration::from_secs(10);
 
-/// The cache key: the object, its revision, that of its deletion, the group and version, and the watcher's identity.
-type CacheKey = (Key, Revision, Option<Revision>, (&'static str, &'static str), ApiIdentity);
+/// The cache key: the object, its revision, that of its deletion, the kind, and the watcher's identity.
+type CacheKey = (Key, Revision, Option<Revision>, usize, ApiIdentity);
 
 /// A cache of recently encoded events.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ impl EventCache {
         deleted: Option<Revision>,
         event: impl FnOnce() -> WireEvent,
     ) -> Bytes {
-        let cache_key = (record.key.clone(), record.modified, deleted, (kind.group, kind.version), identity);
+        let cache_key = (record.key.clone(), record.modified, deleted, kind.cache_key(), identity);
         if let Some(cached) = self.0.lock().get(Instant::now(), &cache_key) {
             return cached;
         }

@@ -96,18 +96,12 @@ impl Changes {
 
 impl Informer {
     /// Starts watching a collection. `parameters` are query parameters such as `fieldSelector` and `labelSelector`.
-    pub fn start(api: Api, kind: &'static Kind, namespace: &str, parameters: &[(&str, &str)]) -> Self {
+    pub fn start(api: Api, kind: &Kind, namespace: &str, parameters: &[(&str, &str)]) -> Self {
         Self::start_from(api, kind, namespace, parameters, None)
     }
 
     /// Like [`Self::start`], but the initial state is at least as new as revision `seen`.
-    pub fn start_from(
-        api: Api,
-        kind: &'static Kind,
-        namespace: &str,
-        parameters: &[(&str, &str)],
-        seen: Option<u64>,
-    ) -> Self {
+    pub fn start_from(api: Api, kind: &Kind, namespace: &str, parameters: &[(&str, &str)], seen: Option<u64>) -> Self {
         let shared = Arc::new(Shared {
             objects: RwLock::default(),
             synced: watch::Sender::new(false),
@@ -117,7 +111,7 @@ impl Informer {
         let parameters = parameters.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let reflector = Reflector {
             api,
-            kind,
+            kind: kind.clone(),
             namespace: namespace.to_owned(),
             parameters,
             shared: shared.clone(),
@@ -194,7 +188,7 @@ impl Shared {
 /// The task that lists and watches the collection.
 struct Reflector {
     api: Api,
-    kind: &'static Kind,
+    kind: Kind,
     namespace: String,
     parameters: Vec<(String, String)>,
     shared: Arc<Shared>,
@@ -225,7 +219,7 @@ impl Reflector {
     async fn watch_once(&mut self, relist: bool) -> WatchOutcome {
         let parameters = self.parameters(relist);
         let parameters: Vec<(&str, &str)> = parameters.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
-        let mut feed = match self.api.watch(self.kind, &self.namespace, &parameters).await {
+        let mut feed = match self.api.watch(&self.kind, &self.namespace, &parameters).await {
             Ok(feed) => feed,
             Err(error) => return self.failed(&error, relist, false),
         };
@@ -246,8 +240,8 @@ impl Reflector {
         self.denials = if error.code() == 403 { self.denials.saturating_add(1) } else { 0 };
         match self.denials {
             // Before that, the authorizers may not have seen this node's permission yet.
-            WARN_AFTER_DENIALS => warn!(resource = self.kind.plural, %error, "watch is repeatedly forbidden"),
-            _ => debug!(resource = self.kind.plural, %error, "watch failed; retrying"),
+            WARN_AFTER_DENIALS => warn!(resource = self.kind.plural(), %error, "watch is repeatedly forbidden"),
+            _ => debug!(resource = self.kind.plural(), %error, "watch failed; retrying"),
         }
         WatchOutcome { relist: relist || error.code() == 410, was_synced }
     }

@@ -69,10 +69,10 @@ pub(super) struct Pace<'a> {
 impl Pacer {
     /// Registers a node's watch. Returns `None` if it has no part in pacing.
     pub(super) fn register(&self, id: NodeId, call: &Call) -> Option<Pace<'_>> {
-        let collection = match call.kind {
-            kind if std::ptr::eq(kind, &ENDPOINT_SLICE) => Collection::EndpointSlices,
-            kind if std::ptr::eq(kind, &SERVICE) => Collection::Services,
-            kind if std::ptr::eq(kind, &POD) && call.identity == ApiIdentity::Kubelet => Collection::Pods,
+        let collection = match &call.kind {
+            kind if kind.is(&ENDPOINT_SLICE) => Collection::EndpointSlices,
+            kind if kind.is(&SERVICE) => Collection::Services,
+            kind if kind.is(&POD) && call.identity == ApiIdentity::Kubelet => Collection::Pods,
             _ => return None,
         };
 

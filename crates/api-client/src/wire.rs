@@ -105,7 +105,7 @@ pub struct Call {
     /// The API verb.
     pub verb: Verb,
     /// The kind.
-    pub kind: &'static Kind,
+    pub kind: Kind,
     /// The namespace. Empty for all namespaces and for cluster-scoped kinds.
     pub namespace: String,
     /// The object name. Empty for a collection.
@@ -122,11 +122,11 @@ pub struct Call {
 
 impl Call {
     /// Creates a call without a subresource, parameters or body.
-    pub fn new(verb: Verb, kind: &'static Kind, namespace: &str, name: &str) -> Self {
+    pub fn new(verb: Verb, kind: &Kind, namespace: &str, name: &str) -> Self {
         Self {
             identity: ApiIdentity::Kubelet,
             verb,
-            kind,
+            kind: kind.clone(),
             namespace: namespace.to_owned(),
             name: name.to_owned(),
             subresource: String::new(),
@@ -257,9 +257,9 @@ impl From<&Call> for Request {
             version: VERSION,
             face: call.identity,
             verb: call.verb.as_str().to_owned(),
-            group: call.kind.group.to_owned(),
-            api_version: call.kind.version.to_owned(),
-            plural: call.kind.plural.to_owned(),
+            group: call.kind.group().to_owned(),
+            api_version: call.kind.version().to_owned(),
+            plural: call.kind.plural().to_owned(),
             namespace: call.namespace.clone(),
             name: call.name.clone(),
             part: call.subresource.clone(),
@@ -285,7 +285,7 @@ impl TryFrom<Request> for Call {
         Ok(Self {
             identity: request.face,
             verb: *verb.ok_or_else(|| unknown("verb", &request.verb))?,
-            kind: kind.ok_or_else(|| unknown("resource", &request.plural))?,
+            kind: kind.ok_or_else(|| unknown("resource", &request.plural))?.clone(),
             patch: patch.ok_or_else(|| unknown("patch type", &request.patch))?.1,
             namespace: request.namespace,
             name: request.name,
@@ -310,7 +310,7 @@ mod tests {
         let request = Request::from(&call);
         assert_eq!(serde_json::to_string(&request).unwrap(), sample);
         let back = Call::try_from(serde_json::from_str::<Request>(sample).unwrap()).unwrap();
-        assert_eq!((back.name.as_str(), back.subresource.as_str(), back.kind.plural), ("n1", "status", "nodes"));
+        assert_eq!((back.name.as_str(), back.subresource.as_str(), back.kind.plural()), ("n1", "status", "nodes"));
         assert_eq!((back.patch, back.body), (PatchType::StrategicPatch, json!({ "a": 1 })));
     }
 

@@ -17,26 +17,26 @@ pub trait LocalClient: Send + Sync {
     fn as_user(&self, user: User, agent: &str) -> Box<dyn LocalClient>;
 
     /// Reads one object.
-    async fn get(&self, kind: &'static Kind, namespace: &str, name: &str) -> Result<Value, ApiError>;
+    async fn get(&self, kind: &Kind, namespace: &str, name: &str) -> Result<Value, ApiError>;
 
     /// Lists a collection. `parameters` are URL query parameters.
-    async fn list(&self, kind: &'static Kind, namespace: &str, parameters: &[(&str, &str)]) -> Result<Items, ApiError>;
+    async fn list(&self, kind: &Kind, namespace: &str, parameters: &[(&str, &str)]) -> Result<Items, ApiError>;
 
     /// Watches a collection. `parameters` are URL query parameters.
     async fn watch(
         &self,
-        kind: &'static Kind,
+        kind: &Kind,
         namespace: &str,
         parameters: &[(&str, &str)],
     ) -> Result<Box<dyn ChangeStream>, ApiError>;
 
     /// Creates an object.
-    async fn create(&self, kind: &'static Kind, namespace: &str, object: &Value) -> Result<Value, ApiError>;
+    async fn create(&self, kind: &Kind, namespace: &str, object: &Value) -> Result<Value, ApiError>;
 
     /// Posts to the subresource `part`.
     async fn create_part(
         &self,
-        kind: &'static Kind,
+        kind: &Kind,
         namespace: &str,
         name: &str,
         part: &str,
@@ -44,12 +44,12 @@ pub trait LocalClient: Send + Sync {
     ) -> Result<Value, ApiError>;
 
     /// Replaces an object, or its subresource if `part` is not empty.
-    async fn update(&self, kind: &'static Kind, part: &str, object: &Value) -> Result<Value, ApiError>;
+    async fn update(&self, kind: &Kind, part: &str, object: &Value) -> Result<Value, ApiError>;
 
     /// Patches an object, or its subresource if `part` is not empty.
     async fn patch(
         &self,
-        kind: &'static Kind,
+        kind: &Kind,
         namespace: &str,
         name: &str,
         part: &str,
@@ -58,11 +58,5 @@ pub trait LocalClient: Send + Sync {
     ) -> Result<Value, ApiError>;
 
     /// Deletes an object. `options` is a `DeleteOptions` object or null.
-    async fn delete(
-        &self,
-        kind: &'static Kind,
-        namespace: &str,
-        name: &str,
-        options: &Value,
-    ) -> Result<Value, ApiError>;
+    async fn delete(&self, kind: &Kind, namespace: &str, name: &str, options: &Value) -> Result<Value, ApiError>;
 }

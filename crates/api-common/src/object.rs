@@ -25,8 +25,8 @@ thread_local! {
 /// If the kind is not stored. Callers check [`Kind::storage`] first.
 #[must_use]
 pub fn key(kind: &Kind, namespace: &str, name: &str) -> Key {
-    let prefix = kind.storage.as_ref().expect("only stored kinds have keys").prefix;
-    let namespace = if kind.namespaced { namespace } else { "" };
+    let prefix = kind.storage_prefix().expect("only stored kinds have keys");
+    let namespace = if kind.namespaced() { namespace } else { "" };
     format!("{prefix}/{namespace}/{name}").into()
 }
 
@@ -36,8 +36,8 @@ pub fn key(kind: &Kind, namespace: &str, name: &str) -> Key {
 /// See [`key`].
 #[must_use]
 pub fn prefix(kind: &Kind, namespace: &str) -> Key {
-    let prefix = kind.storage.as_ref().expect("only stored kinds have keys").prefix;
-    if kind.namespaced && !namespace.is_empty() {
+    let prefix = kind.storage_prefix().expect("only stored kinds have keys");
+    if kind.namespaced() && !namespace.is_empty() {
         format!("{prefix}/{namespace}/").into()
     } else {
         format!("{prefix}/").into()
@@ -176,7 +176,7 @@ pub fn served(kind: &Kind, record: &Record) -> Value {
 
 /// Returns the operation that stores an object, which must be in its stored form.
 #[must_use]
-pub fn put(kind: &'static Kind, key: Key, object: &Value) -> Op {
+pub fn put(kind: &Kind, key: Key, object: &Value) -> Op {
     let kind = kind.stored();
     let body = encode(object);
     // An object with a status has a controller, which reads each revision.
@@ -204,10 +204,10 @@ fn labels(object: &Value) -> Pairs {
 pub fn fields(kind: &Kind, object: &Value) -> Pairs {
     let text = |pointer: &str| read::text(object, pointer);
     let mut pairs: Pairs = vec![("metadata.name".into(), text("/metadata/name").into())];
-    if kind.namespaced {
+    if kind.namespaced() {
         pairs.push(("metadata.namespace".into(), text("/metadata/namespace").into()));
     }
-    pairs.extend(kind.fields.iter().map(|field| (field.stored.into(), field.value(object).into())));
+    pairs.extend(kind.field_values(object).into_iter().map(|(name, value)| (name.into(), value.into())));
 
     pairs.sort();
     pairs.dedup_by(|a, b| a.0 == b.0);
@@ -215,11 +215,11 @@ pub fn fields(kind: &Kind, object: &Value) -> Pairs {
 }
 
 /// Returns the object's index entries as sorted pairs of index name and value.
-fn indexes(kind: &'static Kind, object: &Value) -> Pairs {
+fn indexes(kind: &Kind, object: &Value) -> Pairs {
     let values = |index: &'static api::kinds::Index| {
         (index.values)(object).into_iter().map(move |value| (Arc::from(index.name), value.into()))
     };
-    let mut pairs: Pairs = kind.indexes.iter().flat_map(values).collect();
+    let mut pairs: Pairs = kind.indexes().iter().flat_map(values).collect();
     pairs.sort();
     pairs.dedup();
     pairs

@@ -51,7 +51,7 @@ impl From<Status> for ApiError {
 /// Returns a kind's group and resource, for error messages.
 #[must_use]
 pub fn resource(kind: &Kind) -> GroupResource<'_> {
-    GroupResource::new(kind.group, kind.plural)
+    GroupResource::new(kind.group(), kind.plural())
 }
 
 impl ApiError {
@@ -156,7 +156,7 @@ impl ApiError {
     #[must_use]
     pub fn crd_terminating(kind: &Kind) -> Self {
         let message = "create not allowed while custom resource definition is terminating";
-        let details = Details { kind: kind.plural.to_owned(), group: kind.group.to_owned(), ..Details::default() };
+        let details = Details { kind: kind.plural().to_owned(), group: kind.group().to_owned(), ..Details::default() };
         Status::failure(405, "MethodNotAllowed", message, Some(details)).into()
     }
 

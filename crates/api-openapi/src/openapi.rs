@@ -20,32 +20,32 @@ use crate::schemas;
 
 /// A served resource and its verbs.
 #[derive(Clone, Debug)]
-pub struct Resource {
+pub struct Resource<'a> {
     /// API group; empty for the core group.
-    pub group: &'static str,
+    pub group: &'a str,
     /// Version within the group.
-    pub version: &'static str,
+    pub version: &'a str,
     /// Kind of its objects.
-    pub kind: &'static str,
+    pub kind: &'a str,
     /// The plural name used in paths.
-    pub plural: &'static str,
+    pub plural: &'a str,
     /// Whether the resource is namespaced.
     pub namespaced: bool,
     /// The supported verbs.
     pub verbs: &'static [&'static str],
     /// The subresources.
-    pub subresources: Vec<Subresource>,
+    pub subresources: Vec<Subresource<'a>>,
     /// For a custom kind, its type name and compiled CRD version.
-    pub custom: Option<(&'static str, &'static Custom)>,
+    pub custom: Option<(&'a str, &'a Custom)>,
 }
 
 /// A subresource and its verbs.
 #[derive(Clone, Debug)]
-pub struct Subresource {
+pub struct Subresource<'a> {
     /// Last segment of its path.
     pub name: &'static str,
     /// Group, version and kind of its body.
-    pub body: (&'static str, &'static str, &'static str),
+    pub body: (&'a str, &'a str, &'a str),
     /// The supported verbs.
     pub verbs: &'static [&'static str],
 }
@@ -144,24 +144,24 @@ pub fn path(group: &str, version: &str) -> String {
     }
 }
 
-impl From<&'static api::kinds::Kind> for Resource {
-    fn from(kind: &'static api::kinds::Kind) -> Self {
-        let or_own = |other: &'static str, own: &'static str| if other.is_empty() { own } else { other };
-        let subresource = |sub: &'static api::kinds::Subresource| {
+impl<'a> From<&'a api::kinds::Kind> for Resource<'a> {
+    fn from(kind: &'a api::kinds::Kind) -> Self {
+        let subresource = |sub: &api::kinds::Subresource| {
             // An empty group can also mean the core group, so the version decides whether the body's group is set.
-            let group = if sub.version.is_empty() { kind.group } else { sub.group };
-            Subresource { name: sub.name, body: (group, or_own(sub.version, kind.version), sub.kind), verbs: sub.verbs }
+            let (group, version) =
+                if sub.version.is_empty() { (kind.group(), kind.version()) } else { (sub.group, sub.version) };
+            Subresource { name: sub.name, body: (group, version, kind.body_kind(sub)), verbs: sub.verbs }
         };
 
         Self {
-            group: kind.group,
-            version: kind.version,
-            kind: kind.kind,
-            plural: kind.plural,
-            namespaced: kind.namespaced,
-            verbs: kind.verbs,
-            subresources: kind.subresources.iter().map(subresource).collect(),
-            custom: kind.hooks.custom.map(|custom| (kind.type_name, custom)),
+            group: kind.group(),
+            version: kind.version(),
+            kind: kind.kind(),
+            plural: kind.plural(),
+            namespaced: kind.namespaced(),
+            verbs: kind.verbs(),
+            subresources: kind.subresources().iter().map(subresource).collect(),
+            custom: kind.custom().map(|custom| (kind.type_name(), custom)),
         }
     }
 }
@@ -188,7 +188,7 @@ fn definitions(resources: &[Resource], dialect: Dialect) -> Map {
 }
 
 /// Returns the full type name of a kind served at a resource's paths, if it has a schema.
-fn type_name(resource: &Resource, (group, version, kind): (&str, &str, &str)) -> Option<&'static str> {
+fn type_name<'a>(resource: &Resource<'a>, (group, version, kind): (&str, &str, &str)) -> Option<&'a str> {
     if let Some((name, _)) = resource.custom
         && (resource.group, resource.kind) == (group, kind)
     {

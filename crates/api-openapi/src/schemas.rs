@@ -87,8 +87,8 @@ mod tests {
     #[test]
     fn every_served_kind_has_a_schema() {
         for kind in api::kinds::KINDS {
-            let found = find(kind.group, kind.version, kind.kind);
-            assert!(found.is_some(), "{}/{} {}", kind.group, kind.version, kind.kind);
+            let found = find(kind.group(), kind.version(), kind.kind());
+            assert!(found.is_some(), "{}/{} {}", kind.group(), kind.version(), kind.kind());
         }
     }
 }

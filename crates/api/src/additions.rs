@@ -44,14 +44,14 @@ const FIELDS: &[NewField] = &[
     NewField {
         name: "minReplicas: 0",
         is_used: |kind, object| {
-            kind.plural == "horizontalpodautoscalers"
+            kind.plural() == "horizontalpodautoscalers"
                 && HorizontalPodAutoscaler::of(object).spec().min_replicas_opt() == Some(0)
         },
     },
     NewField {
         name: "preventPodSchedulingIfMissing",
         is_used: |kind, object| {
-            kind.plural == "csidrivers" && CSIDriver::of(object).spec().prevent_pod_scheduling_if_missing()
+            kind.plural() == "csidrivers" && CSIDriver::of(object).spec().prevent_pod_scheduling_if_missing()
         },
     },
 ];
@@ -68,20 +68,18 @@ pub struct Usage {
 /// Returns whether the previous release lacks a kind.
 #[must_use]
 pub fn is_new(kind: &Kind) -> bool {
-    RESOURCES.contains(&(kind.group, kind.plural))
+    RESOURCES.contains(&(kind.group(), kind.plural()))
 }
 
 /// Returns an addition that `object` uses, and `old` does not.
 #[must_use]
 pub fn first_use(kind: &Kind, object: &Value, old: Option<&Value>) -> Option<Usage> {
-    if kind.hooks.custom.is_some() {
-        return None;
-    }
+    let built_in = kind.as_built_in()?;
 
     if is_new(kind) {
         let is_own =
-            kind.plural == "clustertrustbundles" && ClusterTrustBundle::of(object).spec().signer_name() == API_SIGNER;
-        return old.is_none().then_some(Usage { name: kind.kind, prevents_rollback: !is_own });
+            kind.plural() == "clustertrustbundles" && ClusterTrustBundle::of(object).spec().signer_name() == API_SIGNER;
+        return old.is_none().then_some(Usage { name: built_in.kind, prevents_rollback: !is_own });
     }
 
     let is_added =
@@ -91,7 +89,7 @@ pub fn first_use(kind: &Kind, object: &Value, old: Option<&Value>) -> Option<Usa
 
 /// Returns the volumes of a pod, or of the pod template in any other object.
 fn volumes<'a>(kind: &Kind, object: &'a Value) -> &'a [Volume] {
-    let pod = if std::ptr::eq(kind, &POD) { Some(object) } else { template::find(object).map(|found| found.template) };
+    let pod = if kind.is(&POD) { Some(object) } else { template::find(object).map(|found| found.template) };
     pod.map(|pod| PodSpec::of(&pod["spec"]).volumes()).unwrap_or_default()
 }
 
@@ -103,7 +101,7 @@ mod tests {
     use crate::kinds::KINDS;
 
     fn kind(plural: &str) -> &'static Kind {
-        KINDS.iter().find(|kind| kind.plural == plural).expect(plural)
+        KINDS.iter().find(|kind| kind.plural() == plural).expect(plural)
     }
 
     #[test]

@@ -14,9 +14,8 @@ use api_json::{Value, json};
 
 use crate::managed::{self, Entry, Operation, Set, Writer, fields_of, walk};
 use crate::meta;
-use crate::schema::Node;
+use crate::schema::Cursor;
 use crate::status::{Cause, Status};
-use crate::type_info::Type;
 
 mod client_side;
 mod merge;
@@ -35,11 +34,10 @@ const CONFLICTS_SHOWN: usize = 1_000;
 pub fn apply(
     live: Option<&Value>,
     config: &Value,
-    ty: &'static Type,
+    node: Cursor<'_>,
     writer: &Writer<'_>,
     force: bool,
 ) -> Result<Value, Status> {
-    let node = Node::root(ty);
     if config["metadata"]["managedFields"].is_array() {
         return Err(Status::bad_request("metadata.managedFields must be nil"));
     }
@@ -48,7 +46,7 @@ pub fn apply(
         return Err(Status::failure(500, "", message, None));
     }
 
-    let entries = live.map(|live| managed::entries_before_apply(live, ty, writer)).unwrap_or_default();
+    let entries = live.map(|live| managed::entries_before_apply(live, node, writer)).unwrap_or_default();
     let before = live.map(managed::without_entries).unwrap_or_else(|| json!({}));
     let (own_entries, others): (Vec<Entry>, Vec<Entry>) =
         entries.into_iter().partition(|entry| entry.is_of(writer, Operation::Apply));
@@ -60,13 +58,13 @@ pub fn apply(
         after = prune(&after, &previous_entry.fields, &applied_fields, &others, node);
     }
 
-    let others = resolve_conflicts(&before, &after, ty, others, writer, force)?;
+    let others = resolve_conflicts(&before, &after, node, others, writer, force)?;
     client_side::record(&mut after, config, writer);
     finish(live, before, after, applied_fields, previous_entry, others, writer)
 }
 
 /// Removes the fields that were in the previous configuration, are not in this one, and have no other owner.
-fn prune(merged: &Value, last: &Set, stated: &Set, others: &[Entry], node: Node) -> Value {
+fn prune(merged: &Value, last: &Set, stated: &Set, others: &[Entry], node: Cursor<'_>) -> Value {
     let mut owned = stated.clone();
     others.iter().for_each(|entry| owned.extend(&entry.fields));
     // `metadata` itself is never pruned, even if this manager owned all of its fields.
@@ -78,12 +76,12 @@ fn prune(merged: &Value, last: &Set, stated: &Set, others: &[Entry], node: Node)
 }
 
 /// Adds the declared parent fields of each member to the set, so that objects left empty can be removed.
-fn with_parents(set: &Set, node: Node) -> Set {
+fn with_parents(set: &Set, node: Cursor<'_>) -> Set {
     set.map_members(&|path| declared(path, node))
 }
 
 /// Returns whether a path ends at a field that its type declares, as opposed to a map entry or a list item.
-fn declared(path: &[&str], node: Node) -> bool {
+fn declared(path: &[&str], node: Cursor<'_>) -> bool {
     let mut at = node;
     let mut declared = false;
     for element in path {
@@ -105,18 +103,18 @@ fn declared(path: &[&str], node: Node) -> bool {
 fn resolve_conflicts(
     before: &Value,
     after: &Value,
-    ty: &'static Type,
+    node: Cursor<'_>,
     others: Vec<Entry>,
     writer: &Writer<'_>,
     force: bool,
 ) -> Result<Vec<Entry>, Status> {
-    let changes = walk::compare(Some(before), Some(after), Node::root(ty)).within(writer.scope);
+    let changes = walk::compare(Some(before), Some(after), node).within(writer.scope);
     let touched = changes.added.union(&changes.modified);
 
     if !force {
         let conflicts = others.iter().map(|entry| (entry, entry.fields.intersection(&touched)));
         let conflicts: Vec<(&Entry, Set)> = conflicts.filter(|(_, shared)| !shared.is_empty()).collect();
-        let conflicts = client_side::filter_conflicts(conflicts, before, ty, writer);
+        let conflicts = client_side::filter_conflicts(conflicts, before, node, writer);
         if !conflicts.is_empty() {
             return Err(conflict_status(&conflicts));
         }

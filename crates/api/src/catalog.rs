@@ -3,32 +3,31 @@
 //! A [`Catalog`] is an immutable snapshot that a handler keeps for the whole request. [`crate::custom`] compiles CRDs
 //! into kinds.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
 
 use crate::additions;
 use crate::kinds::{GROUPS, KINDS, Kind};
 
-/// Group, version, and resource or kind name.
-type LookupKey = (&'static str, &'static str, &'static str);
-
 /// A snapshot of the served API groups and kinds.
 #[derive(Debug, Default)]
 pub struct Catalog {
     groups: Vec<Group>,
-    kinds: Vec<&'static Kind>,
+    kinds: Vec<Kind>,
     has_additions: bool,
-    by_resource: HashMap<LookupKey, &'static Kind>,
-    by_kind: HashMap<LookupKey, &'static Kind>,
+    /// The kinds of all groups and versions, by plural.
+    by_resource: HashMap<String, Vec<Kind>>,
+    /// The same by kind.
+    by_kind: HashMap<String, Vec<Kind>>,
 }
 
 /// An API group and its served versions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
     /// The group name; empty for the core group.
-    pub name: &'static str,
+    pub name: String,
     /// The versions in order of preference.
-    pub versions: Vec<&'static str>,
+    pub versions: Vec<String>,
 }
 
 impl Catalog {
@@ -41,30 +40,32 @@ impl Catalog {
 
     /// Builds a catalog of the built-in kinds plus `custom`. Custom kinds in built-in groups are ignored.
     #[must_use]
-    pub fn with(custom: impl IntoIterator<Item = &'static Kind>) -> Self {
+    pub fn with(custom: impl IntoIterator<Item = Kind>) -> Self {
         Self::new(custom, true)
     }
 
     /// Like [`Self::with`], but the kinds in [`additions`] are included only if `has_additions` is set.
     #[must_use]
-    pub fn new(custom: impl IntoIterator<Item = &'static Kind>, has_additions: bool) -> Self {
+    pub fn new(custom: impl IntoIterator<Item = Kind>, has_additions: bool) -> Self {
         let mut catalog = Self { has_additions, ..Self::default() };
-        for kind in KINDS.iter().filter(|kind| has_additions || !additions::is_new(kind)) {
-            catalog.add(kind);
+        for &kind in KINDS.iter().filter(|kind| has_additions || !additions::is_new(kind)) {
+            catalog.add(kind.clone());
         }
 
-        let groups = GROUPS.iter().filter(|group| catalog.kinds.iter().any(|kind| kind.group == group.name));
-        catalog.groups = groups.map(|group| Group { name: group.name, versions: group.versions.to_vec() }).collect();
+        for group in GROUPS.iter().filter(|group| catalog.kinds.iter().any(|kind| kind.group() == group.name)) {
+            let versions = group.versions.iter().map(ToString::to_string).collect();
+            catalog.groups.push(Group { name: group.name.to_owned(), versions });
+        }
 
-        let mut added: BTreeMap<&str, Vec<&'static str>> = BTreeMap::new();
+        let mut added: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for kind in custom {
-            if GROUPS.iter().any(|group| group.name == kind.group) {
+            if GROUPS.iter().any(|group| group.name == kind.group()) {
                 continue;
             }
 
-            let versions = added.entry(kind.group).or_default();
-            if !versions.contains(&kind.version) {
-                versions.push(kind.version);
+            let versions = added.entry(kind.group().to_owned()).or_default();
+            if !versions.iter().any(|version| version == kind.version()) {
+                versions.push(kind.version().to_owned());
             }
             catalog.add(kind);
         }
@@ -77,11 +78,13 @@ impl Catalog {
         catalog
     }
 
-    fn add(&mut self, kind: &'static Kind) {
-        if self.by_resource.insert((kind.group, kind.version, kind.plural), kind).is_none() {
-            self.kinds.push(kind);
+    fn add(&mut self, kind: Kind) {
+        if self.by_resource(kind.group(), kind.version(), kind.plural()).is_none() {
+            self.kinds.push(kind.clone());
         }
-        self.by_kind.insert((kind.group, kind.version, kind.kind), kind);
+
+        self.by_resource.entry(kind.plural().to_owned()).or_default().push(kind.clone());
+        self.by_kind.entry(kind.kind().to_owned()).or_default().push(kind);
     }
 
     /// Returns whether the catalog has the kinds in [`additions`].
@@ -103,38 +106,36 @@ impl Catalog {
     }
 
     /// Returns all served kinds in discovery order.
-    pub fn kinds(&self) -> impl Iterator<Item = &'static Kind> + '_ {
-        self.kinds.iter().copied()
+    pub fn kinds(&self) -> impl Iterator<Item = &Kind> {
+        self.kinds.iter()
     }
 
     /// Returns each persisted kind once, in its storage version.
-    pub fn stored(&self) -> impl Iterator<Item = &'static Kind> + '_ {
-        let is_storage_version =
-            |kind: &&'static Kind| kind.storage.as_ref().is_some_and(|storage| storage.other.is_none());
+    pub fn stored(&self) -> impl Iterator<Item = &Kind> {
         // Include kinds whose storage version is not served.
-        let hidden =
-            self.kinds().filter(move |kind| !is_storage_version(kind) && kind.storage.is_some()).map(Kind::stored);
-        let hidden = hidden.filter(|kind| self.by_resource(kind.group, kind.version, kind.plural).is_none());
+        let hidden = self.kinds().filter(|kind| kind.is_stored() && !kind.is_storage_version()).map(Kind::stored);
+        let hidden = hidden.filter(|kind| self.by_resource(kind.group(), kind.version(), kind.plural()).is_none());
 
-        let mut seen = Vec::new();
-        self.kinds().filter(is_storage_version).chain(hidden.filter(move |kind| {
-            let is_first = !seen.iter().any(|earlier| std::ptr::eq(*earlier, *kind));
-            seen.push(*kind);
-            is_first
-        }))
+        let mut seen = BTreeSet::new();
+        let served = self.kinds().filter(|kind| kind.is_storage_version());
+        served.chain(hidden.filter(move |kind| seen.insert(kind.storage_prefix())))
     }
 
     /// Returns the kind served at `/apis/<group>/<version>/<plural>` (core group: `/api/<version>/<plural>`).
     #[must_use]
-    pub fn by_resource(&self, group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
-        self.by_resource.get(&(group, version, plural)).copied()
+    pub fn by_resource(&self, group: &str, version: &str, plural: &str) -> Option<&Kind> {
+        find(self.by_resource.get(plural)?, group, version)
     }
 
     /// Looks up a kind by an object's `apiVersion` and `kind`.
     #[must_use]
-    pub fn by_kind(&self, group: &str, version: &str, kind: &str) -> Option<&'static Kind> {
-        self.by_kind.get(&(group, version, kind)).copied()
+    pub fn by_kind(&self, group: &str, version: &str, kind: &str) -> Option<&Kind> {
+        find(self.by_kind.get(kind)?, group, version)
     }
+}
+
+fn find<'a>(kinds: &'a [Kind], group: &str, version: &str) -> Option<&'a Kind> {
+    kinds.iter().rfind(|kind| kind.group() == group && kind.version() == version)
 }
 
 /// Returns a sort key for version priority: `v2`, `v1`, `v1beta2`, `v1beta1`, `v1alpha1`, then all others. See
@@ -176,9 +177,9 @@ mod tests {
     fn finds_built_in_by_resource_and_kind() {
         let catalog = Catalog::built_in();
         for kind in KINDS {
-            let found = catalog.by_resource(kind.group, kind.version, kind.plural).expect("served");
-            assert!(std::ptr::eq(found, *kind));
-            assert!(catalog.by_kind(kind.group, kind.version, kind.kind).is_some());
+            let found = catalog.by_resource(kind.group(), kind.version(), kind.plural()).expect("served");
+            assert!(found.is(kind));
+            assert!(catalog.by_kind(kind.group(), kind.version(), kind.kind()).is_some());
         }
         assert_eq!(catalog.kinds().count(), KINDS.len());
     }

@@ -52,8 +52,8 @@ pub(crate) fn is_disabled(owner: &str, field: &str) -> bool {
 /// Removes the disabled fields from an object. A field that `old` already uses is kept, so that objects stored by
 /// earlier releases can still be updated.
 pub fn drop_disabled(kind: &Kind, object: &mut Value, old: Option<&Value>) {
-    if kind.hooks.custom.is_none() {
-        drop_from_type(kind.type_name, object, old);
+    if kind.custom().is_none() {
+        drop_from_type(kind.type_name(), object, old);
     }
 }
 

@@ -12,11 +12,11 @@ use api_json::Value;
 use jiff::Timestamp;
 
 use self::writable::Writable;
-use crate::custom::Custom;
 use crate::field::Errors;
 use crate::meta;
 
 pub mod columns;
+mod kind;
 pub mod port;
 pub mod read;
 pub mod writable;
@@ -83,11 +83,12 @@ pub mod volume_attributes_class;
 pub mod webhook_configuration;
 pub mod workload;
 
+pub use kind::Kind;
 pub use served::{GROUPS, Group, KINDS, by_kind, by_resource, group};
 
-/// One resource at one served version.
+/// The description of a built-in [`Kind`].
 #[derive(Debug)]
-pub struct Kind {
+pub struct BuiltIn {
     /// API group; empty for the core group.
     pub group: &'static str,
     /// Version within the group.
@@ -121,7 +122,7 @@ pub struct Kind {
     /// Secondary indexes that the store maintains.
     pub indexes: &'static [Index],
     /// Columns of its Table.
-    pub columns: &'static [Column],
+    pub columns: &'static [Column<'static>],
     /// Kind-specific defaulting, preparation and validation.
     pub hooks: Hooks,
 }
@@ -135,21 +136,21 @@ pub struct Subresource {
     pub group: &'static str,
     /// The version of the body's kind. Empty if it is the parent resource's version.
     pub version: &'static str,
-    /// Kind of the body.
+    /// Kind of the body. Empty if it is a custom resource; see [`Kind::body_kind`].
     pub kind: &'static str,
     /// The OpenAPI type name of the body's kind.
     pub type_name: &'static str,
     /// The supported verbs, sorted.
     pub verbs: &'static [&'static str],
     /// The fields that a write may change: an entry of [`writable`].
-    pub writable: Writable,
+    pub(crate) writable: Writable<'static>,
     /// `(new, old)`: sets the fields that the server derives, such as the generation, after the others were reset.
-    pub complete: fn(&mut Value, &Value),
+    pub(crate) complete: fn(&mut Value, &Value),
 }
 
 impl Subresource {
     /// Creates the `status` subresource of a kind.
-    pub(crate) const fn status(kind: &'static str, type_name: &'static str, writable: Writable) -> Self {
+    pub(crate) const fn status(kind: &'static str, type_name: &'static str, writable: Writable<'static>) -> Self {
         let complete = |_: &mut Value, _: &Value| {};
         Self { name: "status", group: "", version: "", kind, type_name, verbs: STATUS_VERBS, writable, complete }
     }
@@ -157,12 +158,6 @@ impl Subresource {
     /// Creates the `proxy` subresource of a kind, given the kind of its options.
     const fn proxy(kind: &'static str) -> Self {
         Self { name: "proxy", verbs: PROXY_VERBS, ..Self::status(kind, "", writable::NOTHING) }
-    }
-
-    /// Resets the fields that this subresource may not change. Runs before update validation.
-    pub fn prepare_update(&self, new: &mut Value, old: &Value) {
-        self.writable.restrict(new, old);
-        (self.complete)(new, old);
     }
 }
 
@@ -223,15 +218,15 @@ pub struct Index {
 
 /// One column of a server-side Table. Cells are computed from the **served** version.
 #[derive(Clone, Copy, Debug)]
-pub struct Column {
+pub struct Column<'a> {
     /// Heading.
-    pub name: &'static str,
+    pub name: &'a str,
     /// OpenAPI type.
-    pub r#type: &'static str,
+    pub r#type: &'a str,
     /// OpenAPI format; `name` marks the identifying column.
-    pub format: &'static str,
+    pub format: &'a str,
     /// A human-readable description.
-    pub description: &'static str,
+    pub description: &'a str,
     /// 0 is always shown; higher values only in wide output.
     pub priority: i32,
     /// Computes an object's cell, given the current time.
@@ -276,8 +271,6 @@ pub struct Hooks {
     pub create_on_update: bool,
     /// Whether a PUT may omit `resourceVersion`.
     pub unconditional_update: bool,
-    /// The compiled CRD version, for a custom kind.
-    pub custom: Option<&'static Custom>,
 }
 
 /// Request context for hooks.
@@ -305,7 +298,6 @@ impl Hooks {
         cleanup: "",
         create_on_update: false,
         unconditional_update: true,
-        custom: None,
     };
 
     /// A [`Self::warns_on_update`] hook for kinds that track a generation.
@@ -315,7 +307,7 @@ impl Hooks {
     }
 }
 
-impl Kind {
+impl BuiltIn {
     /// Defaults for a stored kind, for use with struct update syntax.
     pub const STORED: Self = Self {
         group: "",
@@ -337,67 +329,6 @@ impl Kind {
         columns: &[columns::NAME, columns::AGE],
         hooks: Hooks::NONE,
     };
-
-    /// Returns the group and version in `apiVersion` form.
-    #[must_use]
-    pub fn api_version(&self) -> String {
-        match self.group {
-            "" => self.version.to_owned(),
-            group => format!("{group}/{}", self.version),
-        }
-    }
-
-    /// Returns the qualified resource name used in messages, such as `configmaps` or `leases.coordination.k8s.io`.
-    #[must_use]
-    pub fn group_resource(&self) -> String {
-        match self.group {
-            "" => self.plural.to_owned(),
-            group => format!("{}.{group}", self.plural),
-        }
-    }
-
-    /// Returns the storage version of this kind, which may be itself.
-    #[must_use]
-    pub fn stored(&'static self) -> &'static Self {
-        self.storage.as_ref().and_then(|storage| storage.other.as_ref()).map_or(self, |other| other.kind)
-    }
-
-    /// Converts a served object to the storage version in place.
-    pub fn to_storage(&self, object: &mut Value) {
-        if let Some(other) = self.storage.as_ref().and_then(|storage| storage.other.as_ref()) {
-            (other.to_storage)(object);
-            object["apiVersion"] = other.kind.api_version().into();
-            other.kind.prune(object);
-            if other.kind.hooks.custom.is_some() {
-                other.kind.default(object);
-            }
-        }
-    }
-
-    /// Converts a stored object to this version in place.
-    pub fn from_storage(&self, object: &mut Value) {
-        let other = self.storage.as_ref().and_then(|storage| storage.other.as_ref());
-        if self.hooks.custom.is_some() {
-            return self.normalize_stored(object, other.map(|other| other.kind));
-        }
-
-        if let Some(other) = other {
-            (other.from_storage)(object);
-            object["apiVersion"] = self.api_version().into();
-        }
-    }
-
-    /// Looks up a subresource by name.
-    #[must_use]
-    pub fn subresource(&self, name: &str) -> Option<&'static Subresource> {
-        self.subresources.iter().find(|sub| sub.name == name)
-    }
-
-    /// Looks up a selectable field by label.
-    #[must_use]
-    pub fn field(&self, label: &str) -> Option<&'static SelectableField> {
-        self.fields.iter().find(|field| field.label == label)
-    }
 }
 
 impl SelectableField {

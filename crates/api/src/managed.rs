@@ -11,8 +11,7 @@ use api_json::{Map, Value, json};
 
 use crate::kinds::writable::Writable;
 use crate::meta;
-use crate::schema::Node;
-use crate::type_info::Type;
+use crate::schema::Cursor;
 
 mod set;
 pub(crate) mod walk;
@@ -86,16 +85,16 @@ pub struct Writer<'a> {
     /// Time of the write, as [`meta::time`] prints it.
     pub time: &'a str,
     /// The fields that this write can change, and therefore own.
-    pub scope: Scope,
+    pub scope: Scope<'a>,
 }
 
 /// The fields that a write can change.
 #[derive(Clone, Copy, Debug)]
-pub enum Scope {
+pub enum Scope<'a> {
     /// All except these top-level fields, for a write to the main resource.
     Except(&'static [&'static str]),
     /// Only these, for a write to a subresource.
-    Only(Writable),
+    Only(Writable<'a>),
 }
 
 /// Derives the default manager name from a User-Agent: the part before the first `/`.
@@ -192,7 +191,7 @@ impl Entry {
 /// on create. A write that changes nothing leaves all entries and their times unchanged.
 ///
 /// An existing object without entries gets none until it is applied, so a client can clear them permanently.
-pub fn update(live: Option<&Value>, new: &mut Value, ty: &'static Type, writer: &Writer<'_>) {
+pub fn update(live: Option<&Value>, new: &mut Value, node: Cursor<'_>, writer: &Writer<'_>) {
     let mut entries = match live {
         // Permission to write a subresource does not extend to the entries of other managers.
         Some(live) if !writer.subresource.is_empty() => decode(live).unwrap_or_default(),
@@ -206,7 +205,7 @@ pub fn update(live: Option<&Value>, new: &mut Value, ty: &'static Type, writer: 
 
     // It does not matter that `live` still contains `managedFields`, because no manager owns that field.
     let nothing = Value::Object(Map::new());
-    let changes = walk::compare(Some(live.unwrap_or(&nothing)), Some(new), Node::root(ty)).within(writer.scope);
+    let changes = walk::compare(Some(live.unwrap_or(&nothing)), Some(new), node).within(writer.scope);
     let touched = changes.added.union(&changes.modified);
 
     let (mut own_entries, others): (Vec<Entry>, Vec<Entry>) =
@@ -220,14 +219,14 @@ pub fn update(live: Option<&Value>, new: &mut Value, ty: &'static Type, writer: 
 
 /// Returns the entries of an object that is about to be applied. If it has none, one entry owns all its fields, so that
 /// the first apply cannot overwrite them unnoticed.
-pub(crate) fn entries_before_apply(live: &Value, ty: &'static Type, writer: &Writer<'_>) -> Vec<Entry> {
+pub(crate) fn entries_before_apply(live: &Value, node: Cursor<'_>, writer: &Writer<'_>) -> Vec<Entry> {
     let entries = decode(live).unwrap_or_default();
     if !entries.is_empty() {
         return entries;
     }
 
     let mut tracked = without_entries(live);
-    update(None, &mut tracked, ty, &Writer { manager: BEFORE_FIRST_APPLY, ..*writer });
+    update(None, &mut tracked, node, &Writer { manager: BEFORE_FIRST_APPLY, ..*writer });
     decode(&tracked).unwrap_or_default()
 }
 

@@ -34,10 +34,10 @@ pub type Amounts = BTreeMap<String, Quantity>;
 /// Reads the other objects on which an object's usage depends.
 pub trait Lookup {
     /// Returns one object. `namespace` is empty for a cluster-scoped kind.
-    fn get(&self, kind: &'static Kind, namespace: &str, name: &str) -> Option<Arc<Value>>;
+    fn get(&self, kind: &Kind, namespace: &str, name: &str) -> Option<Arc<Value>>;
 
     /// Lists the objects of a kind in a namespace.
-    fn list(&self, kind: &'static Kind, namespace: &str) -> Vec<Arc<Value>>;
+    fn list(&self, kind: &Kind, namespace: &str) -> Vec<Arc<Value>>;
 }
 
 /// The standard quota resources of pods.
@@ -78,7 +78,7 @@ const NEVER_COUNTED: [&str; 1] = ["events"];
 /// Returns whether objects of a kind can count toward a quota resource.
 #[must_use]
 pub fn tracks(kind: &Kind, resource: &str) -> bool {
-    if NEVER_COUNTED.contains(&kind.plural) {
+    if NEVER_COUNTED.contains(&kind.plural()) {
         return false;
     }
 
@@ -93,12 +93,12 @@ pub fn tracks(kind: &Kind, resource: &str) -> bool {
         }
         kind if same(kind, &SERVICE) => OF_SERVICES.contains(&resource),
         kind if same(kind, &RESOURCE_CLAIM) => devices::tracks(resource),
-        kind => resource == kind.plural && COUNTED_BY_NAME.iter().any(|one| same(kind, one)),
+        kind => resource == kind.plural() && COUNTED_BY_NAME.iter().any(|one| same(kind, one)),
     }
 }
 
 fn same(one: &Kind, other: &Kind) -> bool {
-    std::ptr::eq(one, other)
+    one.is(other)
 }
 
 fn is_extended(resource: &str) -> bool {
@@ -130,7 +130,7 @@ pub fn usage(kind: &Kind, object: &Value, now: Timestamp) -> Amounts {
     } else if same(kind, &RESOURCE_CLAIM) {
         devices::add_by_class(object, &mut used);
     } else if COUNTED_BY_NAME.iter().any(|one| same(kind, one)) {
-        used.insert(kind.plural.to_owned(), number(1));
+        used.insert(kind.plural().to_owned(), number(1));
     }
 
     used

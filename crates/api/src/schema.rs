@@ -1,12 +1,17 @@
-//! A cursor into a type's schema, giving the shape and merge behavior at one position of an object.
+//! A position in a built-in type, giving the shape and merge behavior at one position of an object.
 //!
-//! Strategic merge, managed fields and apply walk a [`Node`] alongside a value. [`crate::strict`] checks the values
-//! themselves. See <https://kubernetes.io/docs/reference/using-api/server-side-apply/#merge-strategy>.
+//! Strategic merge walks a [`Node`] alongside a value. Managed fields and apply walk a [`Cursor`], which also covers
+//! custom kinds. [`crate::strict`] checks the values themselves. See
+//! <https://kubernetes.io/docs/reference/using-api/server-side-apply/#merge-strategy>.
+
+mod cursor;
 
 use std::sync::LazyLock;
 
 use api_json::{Map, Value};
 
+pub use self::cursor::Cursor;
+pub(crate) use self::cursor::Structure;
 use crate::type_info::{Field, ListKind, Patch, Shape, Type};
 
 /// The schema at one position in an object.
@@ -41,7 +46,14 @@ impl Node {
     }
 
     /// A position without a schema.
-    pub const UNKNOWN: Self = Self { kind: Kind::Leaf(None), patch: Patch { strategy: None, merge_key: None } };
+    pub const UNKNOWN: Self = Self::unpatched(Kind::Leaf(None));
+
+    pub(crate) const STRING: Self = Self::unpatched(Kind::Leaf(Some(Shape::String)));
+    pub(crate) const UNTYPED: Self = Self::unpatched(Kind::Map(Shape::Json));
+
+    const fn unpatched(kind: Kind) -> Self {
+        Self { kind, patch: Patch { strategy: None, merge_key: None } }
+    }
 
     /// Returns the node of a field or map entry.
     #[must_use]
@@ -72,12 +84,6 @@ impl Node {
             Kind::Leaf(shape) => shape.and_then(Shape::object),
             _ => None,
         }
-    }
-
-    /// Returns whether `name` is a declared field rather than a map key.
-    #[must_use]
-    pub fn declares(self, name: &str) -> bool {
-        matches!(self.kind, Kind::Object(ty) if ty.field(name).is_some())
     }
 
     /// Returns the implicit value that upstream's Go type has in an unset field. Setting such a field does not count as

@@ -9,7 +9,7 @@
 //! [merge strategy](https://kubernetes.io/docs/reference/using-api/server-side-apply/#merge-strategy).
 //!
 //! The table omits descriptions (see `api-openapi`), list kinds (always `metadata` = 1, `items` = 2) and unstable API
-//! versions. [`crate::custom`] builds the types of custom kinds.
+//! versions.
 
 use std::fmt;
 use std::num::NonZeroU16;
@@ -123,17 +123,8 @@ pub enum Shape {
 }
 
 /// A reference to a [`Type`].
-#[derive(Clone, Copy)]
-pub struct TypeId(TypeSource);
-
-/// Where a type is stored.
-#[derive(Clone, Copy)]
-enum TypeSource {
-    /// An index into the built-in table.
-    BuiltIn(u16),
-    /// A type compiled from a CRD.
-    Custom(&'static Type),
-}
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct TypeId(u16);
 
 /// How server-side apply merges a list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -200,27 +191,11 @@ pub fn types() -> &'static [Type] {
 }
 
 impl Type {
-    /// Creates a type for a CRD. It is never freed.
-    pub(crate) fn custom(name: &'static str, mut fields: Vec<Field>, atomic: bool) -> &'static Self {
-        fields.sort_unstable_by_key(|field| field.name);
-        Box::leak(Box::new(Self {
-            name,
-            kind: None,
-            atomic,
-            fields: fields.into(),
-            numbered: Box::default(),
-            number: None,
-        }))
-    }
-
     /// Looks up a field by its JSON name.
     #[must_use]
     pub fn field(&self, json: &str) -> Option<&Field> {
-        // A built-in type has few fields, and their lengths rule out most of them without a string comparison.
-        if self.number.is_some() {
-            return self.fields.iter().find(|field| field.name == json);
-        }
-        self.fields.binary_search_by(|field| field.name.cmp(json)).ok().map(|index| &self.fields[index])
+        // A type has few fields, and their lengths rule out most of them without a string comparison.
+        self.fields.iter().find(|field| field.name == json)
     }
 
     /// Returns the protobuf fields in the order in which they are encoded.
@@ -230,26 +205,6 @@ impl Type {
 }
 
 impl Field {
-    /// Creates a field for a CRD.
-    pub(crate) fn custom(name: &'static str, shape: Shape, list: ListKind, atomic: bool) -> Self {
-        Self {
-            name,
-            shape,
-            required: false,
-            number: None,
-            via: Box::default(),
-            wrapped: false,
-            list,
-            patch: Patch::default(),
-            atomic,
-            default: None,
-            by_value: false,
-            zero: None,
-            omits_zero: matches!(shape, Shape::String | Shape::Bytes | Shape::List(_) | Shape::Map(_)),
-            disabled: false,
-        }
-    }
-
     /// Returns whether Go would leave this value of the field out of JSON.
     #[must_use]
     pub fn omits(&self, value: &Value) -> bool {
@@ -280,11 +235,6 @@ impl Field {
 }
 
 impl Shape {
-    /// Creates a reference to a CRD type.
-    pub(crate) fn custom(ty: &'static Type) -> Self {
-        Self::Ref(TypeId(TypeSource::Custom(ty)))
-    }
-
     /// Returns the referenced type if this shape is an object. Does not look inside lists or maps.
     #[must_use]
     pub fn object(self) -> Option<&'static Type> {
@@ -314,20 +264,9 @@ impl TypeId {
     /// Resolves the reference.
     #[must_use]
     pub fn get(self) -> &'static Type {
-        match self.0 {
-            TypeSource::BuiltIn(index) => &table().types[usize::from(index)],
-            TypeSource::Custom(ty) => ty,
-        }
+        &table().types[usize::from(self.0)]
     }
 }
-
-impl PartialEq for TypeId {
-    fn eq(&self, other: &Self) -> bool {
-        std::ptr::eq(self.get(), other.get())
-    }
-}
-
-impl Eq for TypeId {}
 
 impl fmt::Debug for TypeId {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {

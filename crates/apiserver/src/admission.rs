@@ -22,14 +22,14 @@ pub mod webhooks;
 /// Whether any plugin mutates new objects of this kind.
 pub(crate) fn mutates(kind: &Kind) -> bool {
     let mut hooks = PLUGINS.iter().flat_map(|plugin| plugin.hooks);
-    hooks.any(|hook| matches!(hook, Hook::Mutate(hook_kind, _) if std::ptr::eq(*hook_kind, kind)))
+    hooks.any(|hook| matches!(hook, Hook::Mutate(hook_kind, _) if hook_kind.is(kind)))
 }
 
 /// Mutates a new, defaulted object (in its served version) based on other objects. Returns preconditions on the objects
 /// it read.
 pub(crate) fn mutate(config: &Config, view: &View, kind: &Kind, object: &mut Value) -> Verdict {
     run(|hook| match hook {
-        Hook::Mutate(hook_kind, mutate) if std::ptr::eq(*hook_kind, kind) => mutate(config, view, object),
+        Hook::Mutate(hook_kind, mutate) if hook_kind.is(kind) => mutate(config, view, object),
         _ => Ok(Vec::new()),
     })
 }

@@ -88,7 +88,7 @@ pub(crate) async fn begin_internal(shared: &ServerState, request: &mut Request, 
     let Some(treatment) = treatment(shared, &attributes).await else { return };
 
     // Any client can make a node review a token, by sending one to the kubelet's port.
-    let caller = match std::ptr::eq(request.target.kind, &TOKEN_REVIEW) {
+    let caller = match request.target.kind.is(&TOKEN_REVIEW) {
         true => Caller::Anonymous(None),
         false => Caller::Authenticated,
     };
@@ -121,7 +121,7 @@ pub(crate) fn record_reply(trail: &AuditTrail, kind: &Kind, reply: &Reply) {
     record_code(trail, reply.code);
 
     if let Payload::Object(Object::Served(review)) = &reply.payload
-        && std::ptr::eq(kind, &TOKEN_REVIEW)
+        && kind.is(&TOKEN_REVIEW)
         && review["status"]["authenticated"] == true
     {
         trail.lift_limits();
@@ -139,7 +139,7 @@ pub(crate) fn record_reply(trail: &AuditTrail, kind: &Kind, reply: &Reply) {
             let items = list.records.iter().map(|record| object::served(kind, record));
             (size <= MAX_BODY_BYTES).then(|| {
                 json!({
-                    "kind": format!("{}List", kind.kind), "apiVersion": kind.api_version(),
+                    "kind": format!("{}List", kind.kind()), "apiVersion": kind.api_version(),
                     "metadata": { "resourceVersion": list.revision.0.to_string() }, "items": items.collect::<Vec<_>>(),
                 })
             })

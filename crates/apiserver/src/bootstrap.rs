@@ -132,7 +132,7 @@ impl ApiServer {
 
         // The APIService group itself does not need one.
         for group in
-            GROUPS.iter().filter(|group| group.name != API_SERVICE.group && catalog.group(group.name).is_some())
+            GROUPS.iter().filter(|group| group.name != API_SERVICE.group() && catalog.group(group.name).is_some())
         {
             // The preferred version is listed first, and gets the highest `versionPriority`.
             for (version, rank) in group.versions.iter().rev().zip(1..) {
@@ -319,7 +319,7 @@ async fn missing_roles(client: &Client) -> Result<Vec<Change>, ApiError> {
     for kind in [&rbac::CLUSTER_ROLE, &rbac::ROLE, &rbac::CLUSTER_ROLE_BINDING, &rbac::ROLE_BINDING] {
         for record in client.list(kind, "", &[]).await?.records {
             let object = object::decode(&record);
-            let id = (kind.kind.to_owned(), meta::namespace(&object).to_owned(), meta::name(&object).to_owned());
+            let id = (kind.kind().to_owned(), meta::namespace(&object).to_owned(), meta::name(&object).to_owned());
             present.insert(id, object);
         }
     }
@@ -371,13 +371,7 @@ async fn apply_change(client: &Client, change: &Change) -> Result<(), ApiError> 
 }
 
 /// Creates the object unless one of that name exists. It is not an error if another writer creates it first.
-async fn ensure(
-    client: &Client,
-    kind: &'static Kind,
-    namespace: &str,
-    name: &str,
-    object: Value,
-) -> Result<(), ApiError> {
+async fn ensure(client: &Client, kind: &Kind, namespace: &str, name: &str, object: Value) -> Result<(), ApiError> {
     match client.get(kind, namespace, name).await {
         Err(error) if error.code() == 404 => {}
         other => return other.map(|_| ()),

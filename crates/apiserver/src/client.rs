@@ -65,7 +65,7 @@ impl Client {
     ///
     /// # Errors
     /// The API error.
-    pub async fn get(&self, kind: &'static Kind, namespace: &str, name: &str) -> Result<Value, ApiError> {
+    pub async fn get(&self, kind: &Kind, namespace: &str, name: &str) -> Result<Value, ApiError> {
         self.object(Verb::Get, Target::new(kind, namespace, name), Vec::new(), Body::empty(), BodyType::Json).await
     }
 
@@ -75,7 +75,7 @@ impl Client {
     /// The API error.
     pub async fn get_subresource(
         &self,
-        kind: &'static Kind,
+        kind: &Kind,
         namespace: &str,
         name: &str,
         subresource: &str,
@@ -144,12 +144,7 @@ impl Client {
     ///
     /// # Errors
     /// The API error.
-    pub async fn list(
-        &self,
-        kind: &'static Kind,
-        namespace: &str,
-        parameters: &[(&str, &str)],
-    ) -> Result<Items, ApiError> {
+    pub async fn list(&self, kind: &Kind, namespace: &str, parameters: &[(&str, &str)]) -> Result<Items, ApiError> {
         match self
             .run(Verb::List, Target::new(kind, namespace, ""), owned(parameters), Body::empty(), BodyType::Json)
             .await?
@@ -165,7 +160,7 @@ impl Client {
     /// The API error.
     pub async fn watch(
         &self,
-        kind: &'static Kind,
+        kind: &Kind,
         namespace: &str,
         parameters: &[(&str, &str)],
     ) -> Result<Box<dyn ChangeStream>, ApiError> {
@@ -182,7 +177,7 @@ impl Client {
     ///
     /// # Errors
     /// The API error.
-    pub async fn create(&self, kind: &'static Kind, namespace: &str, object: &Value) -> Result<Value, ApiError> {
+    pub async fn create(&self, kind: &Kind, namespace: &str, object: &Value) -> Result<Value, ApiError> {
         let body = Body::Decoded(object.clone());
         self.object(Verb::Create, Target::new(kind, namespace, ""), Vec::new(), body, BodyType::Json).await
     }
@@ -193,7 +188,7 @@ impl Client {
     /// The API error.
     pub async fn create_subresource(
         &self,
-        kind: &'static Kind,
+        kind: &Kind,
         namespace: &str,
         name: &str,
         subresource: &str,
@@ -207,7 +202,7 @@ impl Client {
     ///
     /// # Errors
     /// The API error.
-    pub async fn update(&self, kind: &'static Kind, subresource: &str, object: &Value) -> Result<Value, ApiError> {
+    pub async fn update(&self, kind: &Kind, subresource: &str, object: &Value) -> Result<Value, ApiError> {
         let namespace = api::meta::namespace(object);
         let name = api::meta::name(object);
         let target = with_subresource(Target::new(kind, namespace, name), subresource)?;
@@ -220,7 +215,7 @@ impl Client {
     /// The API error. A UID in the patch is a precondition, so a mismatch is a conflict, unlike over HTTP.
     pub async fn patch(
         &self,
-        kind: &'static Kind,
+        kind: &Kind,
         namespace: &str,
         name: &str,
         subresource: &str,
@@ -249,7 +244,7 @@ impl Client {
     /// The API error.
     pub async fn apply(
         &self,
-        kind: &'static Kind,
+        kind: &Kind,
         namespace: &str,
         object: &Value,
         dry_run: bool,
@@ -272,13 +267,7 @@ impl Client {
     ///
     /// # Errors
     /// The API error.
-    pub async fn delete(
-        &self,
-        kind: &'static Kind,
-        namespace: &str,
-        name: &str,
-        options: &Value,
-    ) -> Result<Value, ApiError> {
+    pub async fn delete(&self, kind: &Kind, namespace: &str, name: &str, options: &Value) -> Result<Value, ApiError> {
         let body = if options.is_null() { Body::empty() } else { Body::Decoded(options.clone()) };
         self.object(Verb::Delete, Target::new(kind, namespace, name), Vec::new(), body, BodyType::Json).await
     }
@@ -291,10 +280,10 @@ impl Client {
         body: Body,
         body_type: BodyType,
     ) -> Result<Value, ApiError> {
-        let kind = target.kind;
+        let kind = target.kind.clone();
         match self.run(verb, target, query, body, body_type).await? {
             Payload::Object(_) if verb != Verb::Get && !self.decodes_replies => Ok(Value::Null),
-            Payload::Object(Object::Stored(record)) => Ok(object::served(kind, &record)),
+            Payload::Object(Object::Stored(record)) => Ok(object::served(&kind, &record)),
             Payload::Object(Object::Served(value)) => Ok(value),
             other => Err(unexpected(&other)),
         }
@@ -319,7 +308,7 @@ impl Client {
         body: Body,
         body_type: BodyType,
     ) -> Request {
-        let conversions = Conversions::of(target.kind);
+        let conversions = Conversions::of(&target.kind);
         Request {
             user: Arc::clone(&self.user),
             verb,

@@ -43,19 +43,19 @@ impl Conversions {
             // Also cache the reverse conversion, which yields the original object.
             let source_version =
                 object.pointer("/apiVersion").and_then(Value::as_str).and_then(|version| version.rsplit('/').next());
-            let known_versions = [kind.version, kind.stored().version];
+            let known_versions = [kind.version(), kind.stored().version()];
             if let Some(source) = known_versions.into_iter().find(|version| Some(*version) == source_version) {
-                cache.done.insert((source, converted.to_string()), object.clone());
+                cache.done.insert((source.to_owned(), converted.to_string()), object.clone());
             }
 
-            cache.done.insert((kind.version, object.to_string()), converted);
+            cache.done.insert((kind.version().to_owned(), object.to_string()), converted);
         }
         Ok(())
     }
 }
 
 /// Converts the objects in a reply to the requested version.
-pub(crate) async fn reply(shared: &ServerState, kind: &'static Kind, mut reply: Reply) -> Result<Reply, ApiError> {
+pub(crate) async fn reply(shared: &ServerState, kind: &Kind, mut reply: Reply) -> Result<Reply, ApiError> {
     match &mut reply.payload {
         Payload::Object(Object::Stored(record)) => convert_in_place(shared, kind, vec![record]).await?,
         Payload::List(items) => convert_in_place(shared, kind, items.records.iter_mut().collect()).await?,
@@ -65,7 +65,7 @@ pub(crate) async fn reply(shared: &ServerState, kind: &'static Kind, mut reply: 
 }
 
 /// Converts the objects in watch events to the requested version. If that fails, the batch becomes one error event.
-pub(crate) async fn changes(shared: &ServerState, kind: &'static Kind, mut changes: Vec<Change>) -> Vec<Change> {
+pub(crate) async fn changes(shared: &ServerState, kind: &Kind, mut changes: Vec<Change>) -> Vec<Change> {
     let changed = changes.iter_mut().filter_map(|change| match change {
         Change::Added(record) | Change::Modified(record) | Change::Deleted(record, _) => Some(record),
         _ => None,
@@ -85,7 +85,7 @@ pub(crate) async fn changes(shared: &ServerState, kind: &'static Kind, mut chang
 /// Fails if a conversion fails.
 pub(crate) async fn convert_for_selection(
     shared: &ServerState,
-    kind: &'static Kind,
+    kind: &Kind,
     mut records: Vec<Arc<Record>>,
 ) -> Result<Vec<Arc<Record>>, ApiError> {
     convert_in_place(shared, kind, records.iter_mut().collect()).await?;
@@ -100,12 +100,8 @@ pub(crate) async fn convert_for_selection(
 
 /// Replaces each record that needs conversion to `kind`'s version with a converted copy, in one webhook call. Does
 /// nothing for a kind without a conversion webhook.
-async fn convert_in_place(
-    shared: &ServerState,
-    kind: &'static Kind,
-    records: Vec<&mut Arc<Record>>,
-) -> Result<(), ApiError> {
-    if kind.hooks.custom.is_none_or(|custom| !custom.converts) {
+async fn convert_in_place(shared: &ServerState, kind: &Kind, records: Vec<&mut Arc<Record>>) -> Result<(), ApiError> {
+    if kind.custom().is_none_or(|custom| !custom.converts) {
         return Ok(());
     }
 
@@ -128,7 +124,7 @@ async fn convert_in_place(
 /// Calls the conversion webhook of the kind's CustomResourceDefinition, and returns the objects in `kind`'s version and
 /// in the same order. `objects` must not be empty.
 async fn convert(shared: &ServerState, kind: &Kind, objects: Vec<Value>) -> Result<Vec<Value>, ApiError> {
-    let source = format!("{}, Kind={}", text(&objects[0], "/apiVersion"), kind.kind);
+    let source = format!("{}, Kind={}", text(&objects[0], "/apiVersion"), kind.kind());
     let failed = |why: String| ApiError::internal(format!("conversion webhook for {source} failed: {why}"));
 
     let view = shared.storage.read(Freshness::Any).await?;
@@ -189,7 +185,7 @@ fn parse_response(body: &[u8], uid: &str, kind: &Kind, objects: Vec<Value>) -> R
 /// Checks that the webhook returned the same object in the requested version. Returns `new` with the metadata of `old`,
 /// except for the labels and annotations, which a webhook may change.
 fn validate_converted(kind: &Kind, mut new: Value, mut old: Value) -> Result<Value, String> {
-    if text(&new, "/apiVersion") != kind.api_version() || text(&new, "/kind") != kind.kind {
+    if text(&new, "/apiVersion") != kind.api_version() || text(&new, "/kind") != kind.kind() {
         return Err(format!("it is {} of {}", text(&new, "/kind"), text(&new, "/apiVersion")));
     }
 

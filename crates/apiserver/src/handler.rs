@@ -1,6 +1,7 @@
 //! The entry point for HTTP requests: routes a request, runs the filter chain, dispatches it to its handler, and builds
 //! the response.
 
+use crate::credentials::expiry;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -127,6 +128,11 @@ async fn handle(shared: &Arc<ServerState>, session: &Session, request: Request<I
     }
 
     let mut response = outcome.unwrap_or_else(|error| indent::maybe(&head, error_response(head.encoding(), &error)));
+    if let Some(certificate) = session.certificate() {
+        let now = clock::unix_seconds();
+        shared.metrics.observe_certificate(certificate.not_after - now);
+        warnings.add(expiry::warning(certificate, now));
+    }
     for warning in warnings.take() {
         response.headers_mut().append(header::WARNING, warning_value(&warning));
     }
@@ -251,10 +257,10 @@ async fn handle_resource(
     }
 
     let now = clock::now();
-    let renderer = Renderer::new(&shared.cache, target.kind, format, &head.query, now)?;
+    let renderer = Renderer::new(&shared.cache, &target.kind, format, &head.query, now)?;
     let user_agent = head.text(header::USER_AGENT).unwrap_or_default().to_owned();
     let query = head.query.clone();
-    let conversions = Conversions::of(target.kind);
+    let conversions = Conversions::of(&target.kind);
     let request = request::Request {
         user,
         verb,

@@ -62,7 +62,7 @@ pub(crate) fn is_metrics_path(segments: &[String]) -> bool {
 pub(crate) fn discovery(extensions: &[GroupDiscovery]) -> Vec<GroupDiscovery> {
     let describe = |entry: &MetricsResource| {
         json!({
-            "name": entry.of.plural, "singularName": "", "namespaced": entry.of.namespaced, "kind": entry.kind,
+            "name": entry.of.plural(), "singularName": "", "namespaced": entry.of.namespaced(), "kind": entry.kind,
             "verbs": ["get", "list"],
         })
     };
@@ -95,13 +95,13 @@ pub(crate) async fn handle(
 
 /// Serves an authorized get or list.
 pub(crate) async fn read(shared: &Arc<ServerState>, info: &RequestInfo, query: &Query) -> Result<Value, ApiError> {
-    let entry = RESOURCES.iter().find(|entry| entry.of.plural == info.resource && info.subresource.is_empty());
+    let entry = RESOURCES.iter().find(|entry| entry.of.plural() == info.resource && info.subresource.is_empty());
     let entry =
-        entry.filter(|entry| entry.of.namespaced || info.namespace.is_empty()).ok_or_else(ApiError::no_such_path)?;
+        entry.filter(|entry| entry.of.namespaced() || info.namespace.is_empty()).ok_or_else(ApiError::no_such_path)?;
     let now = clock::now();
     match info.verb.as_str() {
         "list" => list(shared, entry, info, query, now).await,
-        "get" if !entry.of.namespaced || !info.namespace.is_empty() => get(shared, entry, info, now).await,
+        "get" if !entry.of.namespaced() || !info.namespace.is_empty() => get(shared, entry, info, now).await,
         "get" => Err(ApiError::no_such_path()),
         _ => Err(ApiError::method_not_allowed()),
     }

@@ -119,7 +119,7 @@ impl Route {
 fn resource(head: &mut Head, target: Target, legacy_watch: bool) -> Destination {
     let target = if legacy_watch { target.into_watch(&mut head.query) } else { target };
     let verb = target.verb(&head.method, &head.query);
-    let format = accept::negotiate(head.text(header::ACCEPT), target.has_tables(), target.kind.hooks.custom.is_none());
+    let format = accept::negotiate(head.text(header::ACCEPT), target.has_tables(), target.kind.custom().is_none());
     Destination::Resource { target, verb, format }
 }
 

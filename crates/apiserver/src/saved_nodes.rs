@@ -156,7 +156,7 @@ pub(crate) fn on_create(view: &View, node: &mut Cow<'_, Value>) -> Result<Option
 
 /// Returns the current member behind an object, if that is a Node.
 fn member_of(view: &View, kind: &Kind, object: &Value) -> Option<Member> {
-    if !std::ptr::eq(kind, &NODE) {
+    if !kind.is(&NODE) {
         return None;
     }
 

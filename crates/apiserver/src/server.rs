@@ -263,7 +263,8 @@ async fn run_sync(shared: Arc<ServerState>) {
         api_services::run_sync(Arc::clone(&shared)),
         flow_schemas::run_sync(Arc::clone(&shared)),
         audit::backends::run(Arc::clone(&shared)),
-        shared.pagination.expire()
+        shared.pagination.expire(),
+        shared.cache.expire(),
     );
 }
 

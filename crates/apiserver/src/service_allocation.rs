@@ -44,10 +44,10 @@ pub(crate) fn on_write(
     old: Option<&Value>,
     new: &mut Cow<'_, Value>,
 ) -> Result<(Vec<Guard>, Vec<Op>), ApiError> {
-    if std::ptr::eq(kind, &IP_ADDRESS) {
+    if kind.is(&IP_ADDRESS) {
         return Ok((Vec::new(), claim_manual_address(view, old, new)?));
     }
-    if !std::ptr::eq(kind, &SERVICE) {
+    if !kind.is(&SERVICE) {
         return Ok(Default::default());
     }
 
@@ -70,11 +70,11 @@ pub(crate) fn on_write(
 
 /// Returns the operations to commit when an object is deleted.
 pub(crate) fn on_delete(kind: &Kind, old: &Value) -> Vec<Op> {
-    if std::ptr::eq(kind, &IP_ADDRESS) {
+    if kind.is(&IP_ADDRESS) {
         let owner = format!("{MANUAL_OWNER_PREFIX}{}", meta::name(old)).into();
         return vec![Op::Release { name: ip_claim(meta::name(old)), owner }];
     }
-    match std::ptr::eq(kind, &SERVICE) {
+    match kind.is(&SERVICE) {
         true => changes(Timestamp::UNIX_EPOCH, Some(old), None),
         false => Vec::new(),
     }

@@ -68,7 +68,7 @@ pub(crate) struct ResourceRequest<'a> {
 /// Returns whether [`handle`] serves this target.
 pub(crate) fn is_stream(target: &Target) -> bool {
     let named = target.sub.map(|sub| sub.name);
-    let of_pod = target.kind.plural == "pods" && matches!(named, Some("log" | "exec" | "attach" | "portforward"));
+    let of_pod = target.kind.plural() == "pods" && matches!(named, Some("log" | "exec" | "attach" | "portforward"));
     of_pod || target.is_proxy()
 }
 
@@ -110,7 +110,7 @@ async fn admit_connect(shared: &ServerState, req: &ResourceRequest<'_>) -> Resul
     if req.target.is_proxy() {
         // The path is /api/v1/[namespaces/NAMESPACE/]RESOURCE/NAME/proxy/REST.
         // The parts before REST include the empty one before the leading slash.
-        let prefix_parts = if req.target.kind.namespaced { 8 } else { 6 };
+        let prefix_parts = if req.target.kind.namespaced() { 8 } else { 6 };
         if let Some(rest) = req.head.path.splitn(prefix_parts + 1, '/').nth(prefix_parts) {
             options["path"] = format!("/{rest}").into();
         }

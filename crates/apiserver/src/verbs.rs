@@ -41,13 +41,13 @@ pub mod watch;
 /// Dispatches an authorized request. Every handler except GET is boxed, because a write's future is many times larger
 /// and would be moved with every request.
 pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
-    if std::ptr::eq(request.target.kind, &BINDING) {
+    if request.target.kind.is(&BINDING) {
         return Box::pin(binding::handle(shared, request)).await;
     }
-    if std::ptr::eq(request.target.kind, &COMPONENT_STATUS) {
+    if request.target.kind.is(&COMPONENT_STATUS) {
         return Box::pin(component_status::handle(shared, &request)).await;
     }
-    if request.target.kind.storage.is_none() {
+    if !request.target.kind.is_stored() {
         return Box::pin(reviews::handle(shared, request)).await;
     }
 

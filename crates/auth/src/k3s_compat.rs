@@ -47,8 +47,8 @@ impl Prerequisite {
             Self::NodeLabel(_) => ("patch", &NODE),
         };
 
-        let attributes = Attributes::resource(user, verb, kind.group, kind.plural, "", "");
-        user.node_name().is_none().then_some(Attributes { version: kind.version, ..attributes })
+        let attributes = Attributes::resource(user, verb, kind.group(), kind.plural(), "", "");
+        user.node_name().is_none().then_some(Attributes { version: kind.version(), ..attributes })
     }
 
     /// Returns the value to request if an object requires the prerequisite.

@@ -120,7 +120,7 @@ mod tests {
         storage.apply(&Command { request: request_id(), guards: Vec::new(), ops: vec![op] });
     }
 
-    fn put(storage: &MemoryStorage, kind: &'static Kind, namespace: &str, name: &str, selector: Value) {
+    fn put(storage: &MemoryStorage, kind: &Kind, namespace: &str, name: &str, selector: Value) {
         let object = json!({ "metadata": { "namespace": namespace, "name": name }, "spec": { "selector": selector } });
         write(storage, object::put(kind, object::key(kind, namespace, name), &object));
     }

@@ -73,7 +73,7 @@ struct CachedClusterState {
 #[derive(Debug, Default)]
 pub struct SnapshotCache {
     /// By the plural of their kind.
-    selectors: Mutex<BTreeMap<&'static str, CachedIndex<SelectorIndex>>>,
+    selectors: Mutex<BTreeMap<String, CachedIndex<SelectorIndex>>>,
     fields: Mutex<BTreeMap<FieldQuery, CachedIndex<FieldIndex>>>,
     cluster_state: Mutex<Option<CachedClusterState>>,
     /// When this node last became the leader.
@@ -246,7 +246,7 @@ pub fn catalog(api: &LocalApi) -> Arc<Catalog> {
 /// One event of the store, or one record of a resync.
 pub struct ObjectChange<'a> {
     /// The kind of the object.
-    pub kind: &'static Kind,
+    pub kind: &'a Kind,
     /// The parts of its storage key.
     pub key: api::key::Parts<'a>,
     /// The record before the change, or `None` if there was none.
@@ -266,7 +266,7 @@ pub struct ObjectChange<'a> {
 }
 
 impl Change for ObjectChange<'_> {
-    fn kind(&self) -> &'static Kind {
+    fn kind(&self) -> &Kind {
         self.kind
     }
 
@@ -302,24 +302,25 @@ impl Change for ObjectChange<'_> {
         self.new.is_none()
     }
 
-    fn list_in_namespace(&self, kind: &'static Kind) -> Vec<Object> {
+    fn list_in_namespace(&self, kind: &Kind) -> Vec<Object> {
         let prefix = object::prefix(kind, self.key.namespace);
         self.view.range(&prefix, None).map(|record| decode(record)).collect()
     }
 
-    fn get_in_namespace(&self, kind: &'static Kind, name: &str) -> Option<Object> {
+    fn get_in_namespace(&self, kind: &Kind, name: &str) -> Option<Object> {
         self.view.get(&object::key(kind, self.key.namespace, name)).map(|record| decode(record))
     }
 
-    fn selecting(&self, kind: &'static Kind) -> Vec<Object> {
+    fn selecting(&self, kind: &Kind) -> Vec<Object> {
         let namespace = object::prefix(kind, self.key.namespace);
         if self.view.range(&namespace, None).next().is_none() {
             return Vec::new();
         }
 
         let mut indexes = self.cache.selectors.lock();
-        let cached =
-            indexes.entry(kind.plural).or_insert_with(|| CachedIndex::new(SelectorIndex::new(kind, self.view)));
+        let cached = indexes
+            .entry(kind.plural().to_owned())
+            .or_insert_with(|| CachedIndex::new(SelectorIndex::new(kind, self.view)));
         let index = cached.touch();
         index.advance(self.view);
 
@@ -330,7 +331,7 @@ impl Change for ObjectChange<'_> {
         candidates.iter().map(|record| decode(record)).collect()
     }
 
-    fn by_index(&self, kind: &'static Kind, index: &str, value: &str) -> Vec<Object> {
+    fn by_index(&self, kind: &Kind, index: &str, value: &str) -> Vec<Object> {
         let prefix = object::prefix(kind, "");
         self.view.by_index_under(index, value, &prefix, None).map(|record| decode(record)).collect()
     }

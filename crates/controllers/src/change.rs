@@ -9,7 +9,7 @@ use crate::{Cluster, Key};
 /// A change to one object. The object is decoded lazily, once for all watchers.
 pub trait Change {
     /// Returns the object's kind, in the storage version.
-    fn kind(&self) -> &'static Kind;
+    fn kind(&self) -> &Kind;
 
     /// Returns the namespace, or an empty string for cluster-scoped objects.
     fn namespace(&self) -> &str;
@@ -36,21 +36,21 @@ pub trait Change {
     fn catalog(&self) -> &Catalog;
 
     /// Lists objects of `kind` in the changed object's namespace, as of this change or later.
-    fn list_in_namespace(&self, kind: &'static Kind) -> Vec<Object>;
+    fn list_in_namespace(&self, kind: &Kind) -> Vec<Object>;
 
     /// Returns an object of `kind` in the changed object's namespace, as of this change or later.
-    fn get_in_namespace(&self, kind: &'static Kind, name: &str) -> Option<Object> {
+    fn get_in_namespace(&self, kind: &Kind, name: &str) -> Option<Object> {
         self.list_in_namespace(kind).into_iter().find(|object| api::meta::name(object) == name)
     }
 
     /// Like [`Change::list_in_namespace`], but may omit objects whose `spec.selector` matches neither the old nor the
     /// new labels of the changed object.
-    fn selecting(&self, kind: &'static Kind) -> Vec<Object> {
+    fn selecting(&self, kind: &Kind) -> Vec<Object> {
         self.list_in_namespace(kind)
     }
 
     /// Looks up objects by one of the [`Kind::indexes`], as of this change or later.
-    fn by_index(&self, kind: &'static Kind, index: &str, value: &str) -> Vec<Object>;
+    fn by_index(&self, kind: &Kind, index: &str, value: &str) -> Vec<Object>;
 }
 
 /// The kinds that a watch covers.
@@ -79,7 +79,7 @@ pub struct Watch {
 
 impl Kinds {
     /// Returns each matching kind once, in its storage version.
-    pub fn each(self, catalog: &Catalog) -> impl Iterator<Item = &'static Kind> + '_ {
+    pub fn each(self, catalog: &Catalog) -> impl Iterator<Item = &Kind> {
         catalog.stored().filter(move |kind| self.includes(kind))
     }
 
@@ -87,17 +87,17 @@ impl Kinds {
     #[must_use]
     pub fn includes(self, kind: &Kind) -> bool {
         match self {
-            Self::One(watched) => std::ptr::eq(watched, kind),
-            Self::Namespaced => kind.namespaced,
+            Self::One(watched) => watched.is(kind),
+            Self::Namespaced => kind.namespaced(),
             Self::Owned => is_owned(kind),
-            Self::Scalable => kind.namespaced && kind.subresource("scale").is_some(),
-            Self::Group(group) => kind.group == group,
+            Self::Scalable => kind.namespaced() && kind.subresource("scale").is_some(),
+            Self::Group(group) => kind.group() == group,
         }
     }
 }
 
 fn is_owned(kind: &Kind) -> bool {
-    kind.indexes.iter().any(|index| index.name == api::kinds::OWNER_INDEX)
+    kind.indexes().iter().any(|index| index.name == api::kinds::OWNER_INDEX)
 }
 
 /// Enqueues nothing. For controllers that do not depend on cluster state.

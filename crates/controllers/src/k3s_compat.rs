@@ -69,7 +69,7 @@ fn create_class() -> Action {
         "reclaimPolicy": "Delete",
         "volumeBindingMode": "WaitForFirstConsumer",
     });
-    Action::Create { kind: &STORAGE_CLASS, namespace: String::new(), object }
+    Action::Create { kind: STORAGE_CLASS.clone(), namespace: String::new(), object }
 }
 
 fn label_voters(view: &dyn View, label: &str, value: &str) -> Vec<Action> {
@@ -80,7 +80,7 @@ fn label_voters(view: &dyn View, label: &str, value: &str) -> Vec<Action> {
     nodes.map(|node| patch_metadata(&NODE, node.as_value(), &json!({ "labels": { label: value } }))).collect()
 }
 
-fn patch_metadata(kind: &'static Kind, object: &Value, metadata: &Value) -> Action {
+fn patch_metadata(kind: &Kind, object: &Value, metadata: &Value) -> Action {
     Action::Patch {
         target: Target::of(kind, object),
         part: "",

@@ -97,12 +97,12 @@ impl<'a, T: Stored> Lister<'a, T> {
 /// The methods of [`Change`], for one kind.
 impl dyn Change + '_ {
     pub(crate) fn before_as<T: Stored>(&self) -> Option<T> {
-        debug_assert_eq!(self.kind().kind, T::stored_kind().kind);
+        debug_assert_eq!(self.kind().kind(), T::stored_kind().kind());
         self.before().map(T::from)
     }
 
     pub(crate) fn after_as<T: Stored>(&self) -> Option<T> {
-        debug_assert_eq!(self.kind().kind, T::stored_kind().kind);
+        debug_assert_eq!(self.kind().kind(), T::stored_kind().kind());
         self.after().map(T::from)
     }
 

@@ -23,7 +23,7 @@ pub enum Action {
     /// Creates an object. Succeeds if it already exists.
     Create {
         /// The object's kind.
-        kind: &'static Kind,
+        kind: Kind,
         /// The object's namespace.
         namespace: String,
         /// The object. `apiVersion` and `kind` may be omitted.
@@ -34,7 +34,7 @@ pub enum Action {
     /// `resourceVersion` is the precondition.
     Update {
         /// The object's kind.
-        kind: &'static Kind,
+        kind: Kind,
         /// The subresource (`status`, `finalize`), or empty.
         part: &'static str,
         /// The modified object.
@@ -97,7 +97,7 @@ pub enum Action {
 #[derive(Clone, Debug)]
 pub struct Target {
     /// The object's kind.
-    pub kind: &'static Kind,
+    pub kind: Kind,
     /// The namespace, or empty if the object is cluster-scoped.
     pub namespace: String,
     /// The object's name.
@@ -150,12 +150,12 @@ pub struct Event {
 
 impl Action {
     /// Deletes an object with the default propagation, unless another object has taken its name.
-    pub(crate) fn delete(kind: &'static Kind, object: &Value) -> Self {
+    pub(crate) fn delete(kind: &Kind, object: &Value) -> Self {
         Self::Delete { target: Target::of(kind, object), only: Preconditions::uid(object), propagation: None }
     }
 
     /// Like [`Self::delete`], but only if the object has not changed since it was read.
-    pub(crate) fn delete_unchanged(kind: &'static Kind, object: &Value) -> Self {
+    pub(crate) fn delete_unchanged(kind: &Kind, object: &Value) -> Self {
         Self::Delete { target: Target::of(kind, object), only: Preconditions::unchanged(object), propagation: None }
     }
 
@@ -178,8 +178,8 @@ impl Action {
 impl Target {
     /// Returns a reference to `object`.
     #[must_use]
-    pub fn of(kind: &'static Kind, object: &Value) -> Self {
-        Self { kind, namespace: meta::namespace(object).into(), name: meta::name(object).into() }
+    pub fn of(kind: &Kind, object: &Value) -> Self {
+        Self { kind: kind.clone(), namespace: meta::namespace(object).into(), name: meta::name(object).into() }
     }
 }
 

@@ -41,9 +41,9 @@ impl Priority {
             return if is_progress { Self::Deferrable } else { Self::Prompt };
         }
 
-        let targets = if std::ptr::eq(*kind, &ENDPOINT_SLICE) {
+        let targets = if kind.is(&ENDPOINT_SLICE) {
             slice_targets
-        } else if std::ptr::eq(*kind, &ENDPOINTS) {
+        } else if kind.is(&ENDPOINTS) {
             endpoints_targets
         } else {
             return Self::Immediate;
@@ -100,11 +100,11 @@ fn endpoints_targets(endpoints: &Value) -> Vec<Target<'_>> {
 }
 
 fn reports_only_progress(kind: &Kind, old: &Value, new: &Value) -> bool {
-    if std::ptr::eq(kind, &DEPLOYMENT) {
+    if kind.is(&DEPLOYMENT) {
         is_deployment_progress(Deployment::of(old), Deployment::of(new))
-    } else if std::ptr::eq(kind, &REPLICA_SET) {
+    } else if kind.is(&REPLICA_SET) {
         is_replica_set_progress(ReplicaSet::of(old), ReplicaSet::of(new))
-    } else if std::ptr::eq(kind, &JOB) {
+    } else if kind.is(&JOB) {
         without_pod_counts(&old["status"]) == without_pod_counts(&new["status"])
     } else {
         false

@@ -131,7 +131,7 @@ pub trait View {
         value: &'static str,
     ) -> Box<dyn ExactSizeIterator<Item = Object>> {
         let matches =
-            |object: &Object| kind.fields.iter().any(|entry| entry.stored == field && entry.value(object) == value);
+            |object: &Object| kind.field_values(object).iter().any(|(name, found)| *name == field && found == value);
         Box::new(self.list(kind, "").filter(matches).collect::<Vec<_>>().into_iter())
     }
 

@@ -145,7 +145,8 @@ pub(crate) fn is_controlled_by(object: &Value, owner: &Value) -> bool {
 /// Returns the objects of a kind that `owner` controls. An owner reference has no effect across namespaces.
 pub(crate) fn controlled<T: Stored>(view: &dyn View, owner: &Value) -> Vec<T> {
     let kind = T::stored_kind();
-    let of_kind = |object: &Object| meta::kind(object) == kind.kind && meta::api_version(object) == kind.api_version();
+    let of_kind =
+        |object: &Object| meta::kind(object) == kind.kind() && meta::api_version(object) == kind.api_version();
 
     view.by_owner(meta::uid(owner))
         .filter(|object| of_kind(object) && meta::namespace(object) == meta::namespace(owner))
@@ -168,14 +169,14 @@ pub(crate) fn labels(object: &Value) -> Vec<(&str, &str)> {
 }
 
 /// Adds `owner` as the orphan's controller, replacing any plain reference to it.
-pub(crate) fn adopt(kind: &'static Kind, orphan: &Value, owner: &Value) -> Action {
+pub(crate) fn adopt(kind: &Kind, orphan: &Value, owner: &Value) -> Action {
     let mut owners = other_owners(orphan, owner);
     owners.push(owner_reference(owner));
     set_owners(kind, orphan, owners)
 }
 
 /// Removes the owner reference from an object that no longer matches.
-pub(crate) fn release(kind: &'static Kind, object: &Value, owner: &Value) -> Action {
+pub(crate) fn release(kind: &Kind, object: &Value, owner: &Value) -> Action {
     set_owners(kind, object, other_owners(object, owner))
 }
 
@@ -184,7 +185,7 @@ fn other_owners(object: &Value, owner: &Value) -> Vec<Value> {
     others.map(OwnerReference::to_value).collect()
 }
 
-fn set_owners(kind: &'static Kind, object: &Value, owners: Vec<Value>) -> Action {
+fn set_owners(kind: &Kind, object: &Value, owners: Vec<Value>) -> Action {
     let owners = if owners.is_empty() { Value::Null } else { owners.into() };
     Action::Patch {
         target: Target::of(kind, object),
@@ -211,7 +212,7 @@ pub(crate) fn pod_of(owner: &Value, template: &PodTemplateSpec, name: String) ->
 
     let spec = template.spec();
     let namespace = meta::namespace(owner).to_owned();
-    Action::Create { kind: &POD, namespace, object: json!({ "metadata": metadata, "spec": spec }) }
+    Action::Create { kind: POD.clone(), namespace, object: json!({ "metadata": metadata, "spec": spec }) }
 }
 
 /// An Event that is not yet attached to an object.
@@ -239,7 +240,7 @@ impl PendingEvent {
 }
 
 /// Writes the status if it differs from the stored one.
-pub(crate) fn write_status(kind: &'static Kind, object: &impl AsRef<Value>, status: Value) -> Option<Action> {
+pub(crate) fn write_status(kind: &Kind, object: &impl AsRef<Value>, status: Value) -> Option<Action> {
     let object = object.as_ref();
     if object.get("status") == Some(&status) {
         return None;
@@ -247,7 +248,7 @@ pub(crate) fn write_status(kind: &'static Kind, object: &impl AsRef<Value>, stat
 
     let mut new = object.clone();
     new["status"] = status;
-    Some(Action::Update { kind, part: "status", object: new })
+    Some(Action::Update { kind: kind.clone(), part: "status", object: new })
 }
 
 /// Sets a count in a status. Zero is omitted, as in stored objects.

@@ -18,7 +18,7 @@ mod apply;
 #[derive(Debug)]
 pub(crate) struct World {
     catalog: Arc<Catalog>,
-    objects: BTreeMap<(&'static str, String, String), Object>,
+    objects: BTreeMap<(String, String, String), Object>,
     cluster: Cluster,
     failure: Option<String>,
     evaluator: GatewayEvaluator,
@@ -52,7 +52,7 @@ pub(crate) fn dying(finalizers: &[&str]) -> Value {
 /// Fills in the metadata of a stored object. The UID is `u-<name>`.
 fn complete(kind: &Kind, namespace: &str, name: &str, mut object: Value) -> Value {
     object["apiVersion"] = kind.api_version().into();
-    object["kind"] = kind.kind.into();
+    object["kind"] = kind.kind().into();
     meta::set_name(&mut object, name);
     meta::set_namespace(&mut object, namespace);
     meta::set_uid(&mut object, format!("u-{name}"));
@@ -60,19 +60,19 @@ fn complete(kind: &Kind, namespace: &str, name: &str, mut object: Value) -> Valu
     object
 }
 
-fn prefix(kind: &Kind) -> &'static str {
-    kind.storage.as_ref().expect("a stored kind").prefix
+fn prefix(kind: &Kind) -> String {
+    kind.storage_prefix().expect("a stored kind").to_owned()
 }
 
 impl World {
-    pub(crate) fn with(mut self, kind: &'static Kind, namespace: &str, name: &str, object: Value) -> Self {
+    pub(crate) fn with(mut self, kind: &Kind, namespace: &str, name: &str, object: Value) -> Self {
         let object = Arc::new(complete(kind, namespace, name, object));
         self.objects.insert((prefix(kind), namespace.into(), name.into()), object);
         self
     }
 
-    pub(crate) fn with_custom_kinds(self, kinds: &[&'static Kind]) -> Self {
-        Self { catalog: Catalog::with(kinds.iter().copied()).into(), ..self }
+    pub(crate) fn with_custom_kinds(self, kinds: &[Kind]) -> Self {
+        Self { catalog: Catalog::with(kinds.iter().cloned()).into(), ..self }
     }
 
     pub(crate) fn member(mut self, member: crate::view::Member) -> Self {
@@ -104,13 +104,13 @@ impl World {
         self
     }
 
-    pub(crate) fn without(mut self, kind: &'static Kind, namespace: &str, name: &str) -> Self {
+    pub(crate) fn without(mut self, kind: &Kind, namespace: &str, name: &str) -> Self {
         self.objects.remove(&(prefix(kind), namespace.into(), name.into()));
         self
     }
 
-    pub(crate) fn object(&self, kind: &'static Kind, namespace: &str, name: &str) -> Object {
-        self.get(kind, namespace, name).unwrap_or_else(|| panic!("{} {namespace}/{name} does not exist", kind.plural))
+    pub(crate) fn object(&self, kind: &Kind, namespace: &str, name: &str) -> Object {
+        self.get(kind, namespace, name).unwrap_or_else(|| panic!("{} {namespace}/{name} does not exist", kind.plural()))
     }
 
     pub(crate) fn with_evaluator(self, evaluator: GatewayEvaluator) -> Self {
@@ -151,7 +151,7 @@ impl World {
     /// Returns the keys that a change enqueues in an empty world.
     pub(crate) fn keys(
         controller: &Controller,
-        kind: &'static Kind,
+        kind: &Kind,
         namespace: &str,
         name: &str,
         old: Option<Value>,
@@ -164,7 +164,7 @@ impl World {
     pub(crate) fn enqueued(
         &self,
         controller: &Controller,
-        kind: &'static Kind,
+        kind: &Kind,
         namespace: &str,
         name: &str,
         old: Option<Value>,
@@ -194,14 +194,14 @@ fn describe(action: &Action) -> String {
         "" => name.to_owned(),
         namespace => format!("{namespace}/{name}"),
     };
-    let describe_target = |target: &Target| format!("{} {}", target.kind.plural, at(&target.namespace, &target.name));
+    let describe_target = |target: &Target| format!("{} {}", target.kind.plural(), at(&target.namespace, &target.name));
     match action {
         Action::Create { kind, namespace, object } => {
-            format!("create {} {}", kind.plural, at(namespace, meta::name(object)))
+            format!("create {} {}", kind.plural(), at(namespace, meta::name(object)))
         }
         Action::Update { kind, part, object } => {
             let part = if part.is_empty() { String::new() } else { format!("/{part}") };
-            format!("update {}{part} {}", kind.plural, at(meta::namespace(object), meta::name(object)))
+            format!("update {}{part} {}", kind.plural(), at(meta::namespace(object), meta::name(object)))
         }
         Action::Patch { target, patch: Patch::Merge(patch) | Patch::Json(patch), .. } => {
             format!("patch {} {patch}", describe_target(target))
@@ -242,7 +242,7 @@ impl View for World {
     }
 
     fn list<'a>(&'a self, kind: &'a Kind, namespace: &'a str) -> Box<dyn Iterator<Item = Object> + 'a> {
-        let of = move |(of, within, _): &(&str, String, String)| {
+        let of = move |(of, within, _): &(String, String, String)| {
             *of == prefix(kind) && (namespace.is_empty() || within == namespace)
         };
         Box::new(self.objects.iter().filter(move |(key, _)| of(key)).map(|(_, object)| object.clone()))
@@ -255,7 +255,7 @@ impl View for World {
     }
 
     fn by_index<'a>(&'a self, kind: &'a Kind, index: &'a str, value: &'a str) -> Box<dyn Iterator<Item = Object> + 'a> {
-        let index = kind.indexes.iter().find(|row| row.name == index);
+        let index = kind.indexes().iter().find(|row| row.name == index);
         let found =
             move |object: &Object| index.is_some_and(|index| (index.values)(object).iter().any(|found| found == value));
         Box::new(self.list(kind, "").filter(found))
@@ -275,7 +275,7 @@ impl View for World {
 }
 
 struct Changed<'a> {
-    kind: &'static Kind,
+    kind: &'a Kind,
     namespace: &'a str,
     name: &'a str,
     old: Option<Object>,
@@ -284,7 +284,7 @@ struct Changed<'a> {
 }
 
 impl Change for Changed<'_> {
-    fn kind(&self) -> &'static Kind {
+    fn kind(&self) -> &Kind {
         self.kind
     }
 
@@ -312,11 +312,11 @@ impl Change for Changed<'_> {
         self.new.is_none()
     }
 
-    fn list_in_namespace(&self, kind: &'static Kind) -> Vec<Object> {
+    fn list_in_namespace(&self, kind: &Kind) -> Vec<Object> {
         self.world.list(kind, self.namespace).collect()
     }
 
-    fn by_index(&self, kind: &'static Kind, index: &str, value: &str) -> Vec<Object> {
+    fn by_index(&self, kind: &Kind, index: &str, value: &str) -> Vec<Object> {
         self.world.by_index(kind, index, value).collect()
     }
 }

@@ -36,11 +36,11 @@ fn rows() -> Vec<Vec<String>> {
 
 /// Returns a kind's expected cells: group, version and kind, then verbs and subresources.
 fn expected_cells(kind: &Kind) -> Vec<String> {
-    let verbs = if kind.verbs == ALL_VERBS { "all".to_owned() } else { kind.verbs.join(" ") };
-    let parts = kind.subresources.iter().map(|part| format!("`{}` ({})", part.name, part.verbs.join(" ")));
+    let verbs = if kind.verbs() == ALL_VERBS { "all".to_owned() } else { kind.verbs().join(" ") };
+    let parts = kind.subresources().iter().map(|part| format!("`{}` ({})", part.name, part.verbs.join(" ")));
     let parts = parts.collect::<Vec<_>>().join(", ");
     let served = if parts.is_empty() { verbs } else { format!("{verbs}; {parts}") };
-    vec![format!("`{}` {}", kind.api_version(), kind.kind), served]
+    vec![format!("`{}` {}", kind.api_version(), kind.kind()), served]
 }
 
 #[test]

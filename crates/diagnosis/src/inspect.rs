@@ -88,10 +88,10 @@ pub async fn inspect(
     Ok(trace)
 }
 
-async fn list(client: &Api, identity: ApiIdentity, kind: &'static Kind) -> Result<Vec<Arc<Value>>, Error> {
+async fn list(client: &Api, identity: ApiIdentity, kind: &Kind) -> Result<Vec<Arc<Value>>, Error> {
     let informer = Informer::start(client.as_identity(identity), kind, "", &[]);
     if timeout(LIST_TIMEOUT, informer.wait_synced()).await.is_err() {
-        return Err(format!("timed out listing the cluster's {} from the voters", kind.plural).into());
+        return Err(format!("timed out listing the cluster's {} from the voters", kind.plural()).into());
     }
     Ok(informer.list())
 }

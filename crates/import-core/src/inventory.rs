@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use api::catalog::Catalog;
 use api::kinds::read::text;
 use api::meta;
 use api_json::Value;
@@ -95,8 +94,8 @@ impl<'a> Inventory<'a> {
     pub(crate) fn resource(&self, object: &Value) -> Option<Resource> {
         let api_version = meta::api_version(object);
         let version = api_version.rsplit('/').next().unwrap_or_default();
-        let plural = match Catalog::built_in().by_kind(group(object), version, meta::kind(object)) {
-            Some(kind) => kind.plural,
+        let plural = match api::kinds::by_kind(group(object), version, meta::kind(object)) {
+            Some(kind) => kind.plural(),
             None => text(self.definition(object)?, "/spec/names/plural"),
         };
 

@@ -128,7 +128,7 @@ pub fn called_services(object: &Value) -> Vec<ObjectId> {
 
 /// Returns the identity of an object of a built-in kind.
 pub(crate) fn built_in_id(kind: &str, namespace: &str, name: &str) -> ObjectId {
-    let group = Catalog::built_in().kinds().find(|known| known.kind == kind).map_or("", |known| known.group);
+    let group = api::kinds::KINDS.iter().find(|known| known.kind() == kind).map_or("", |known| known.group());
     ObjectId { group: group.into(), kind: kind.into(), namespace: namespace.into(), name: name.into() }
 }
 

@@ -20,7 +20,7 @@ use crate::{Action, Finding, ObjectId, Options, Plan, Severity, Stage};
 fn object(id: &str, yaml: &str) -> Value {
     let (kind, rest) = id.split_once('/').unwrap();
     let (namespace, name) = rest.split_once('/').unwrap_or(("", rest));
-    let api_version = Catalog::built_in().kinds().find(|known| known.kind == kind).map(|known| known.api_version());
+    let api_version = Catalog::built_in().kinds().find(|known| known.kind() == kind).map(|known| known.api_version());
 
     let metadata = json!({ "namespace": namespace, "name": name, "uid": id });
     with(json!({ "apiVersion": api_version, "kind": kind, "metadata": metadata }), yaml)

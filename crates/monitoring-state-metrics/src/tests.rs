@@ -8,7 +8,7 @@ use crate::KINDS;
 
 /// Checks the samples of an object that contain `names`.
 fn check(plural: &str, object: Value, names: &str, expect: &[&str]) {
-    let objects = KINDS.iter().find(|objects| objects.kind.plural == plural).expect("a kind");
+    let objects = KINDS.iter().find(|objects| objects.kind.plural() == plural).expect("a kind");
     let families: Vec<_> = objects.families().collect();
     let mut found = Vec::new();
     objects.collect(&object, |index, labels, value| {

@@ -29,6 +29,7 @@ pub fn provider() -> Arc<CryptoProvider> {
     PROVIDER.clone()
 }
 
+#[expect(clippy::disallowed_methods, reason = "the provider is built once")]
 fn extended(base: WebPkiSupportedAlgorithms) -> WebPkiSupportedAlgorithms {
     let mut all = base.all.to_vec();
     let mut mapping = base.mapping.to_vec();

@@ -170,10 +170,11 @@ impl Inventory<'_> {
 
 /// Creates, updates and deletes the contents, and updates the snapshots. Returns the first error after trying all.
 pub(crate) async fn sync(inventory: &Inventory<'_>, server: &ApiServer, client: &Client) -> Result<(), ApiError> {
-    let kind = |plural| server.catalog().borrow().by_resource(SNAPSHOT_GROUP, "v1", plural);
+    let kind = |plural| server.catalog().borrow().by_resource(SNAPSHOT_GROUP, "v1", plural).cloned();
     let Some(snapshot_kind) = kind("volumesnapshots") else { return Ok(()) };
     let Some(content_kind) = kind("volumesnapshotcontents") else { return Ok(()) };
-    let reconciler = Reconciler { inventory, client, snapshot_kind, content_kind };
+    let reconciler =
+        Reconciler { inventory, client, snapshot_kind: snapshot_kind.clone(), content_kind: content_kind.clone() };
 
     let mut result = Ok(());
     for content in &inventory.contents {
@@ -188,8 +189,8 @@ pub(crate) async fn sync(inventory: &Inventory<'_>, server: &ApiServer, client: 
 struct Reconciler<'a> {
     inventory: &'a Inventory<'a>,
     client: &'a Client,
-    snapshot_kind: &'static Kind,
-    content_kind: &'static Kind,
+    snapshot_kind: Kind,
+    content_kind: Kind,
 }
 
 impl Reconciler<'_> {
@@ -199,7 +200,7 @@ impl Reconciler<'_> {
             return Ok(());
         }
         if let Some(content) = self.inventory.content_of(snapshot) {
-            return set_status(self.client, self.snapshot_kind, &snapshot.0, snapshot_status(content)).await;
+            return set_status(self.client, &self.snapshot_kind, &snapshot.0, snapshot_status(content)).await;
         }
 
         // A snapshot whose content was deleted is not taken again, because that would be of a later time.
@@ -212,9 +213,11 @@ impl Reconciler<'_> {
         match self.inventory.snapshot_class(snapshot) {
             Ok(class) => {
                 let content = Content::new(snapshot, &self.inventory.volumes[volume], class.as_ref());
-                self.client.create(self.content_kind, "", &content.0).await.map(drop)
+                self.client.create(&self.content_kind, "", &content.0).await.map(drop)
             }
-            Err(error) => set_status(self.client, self.snapshot_kind, &snapshot.0, not_ready(&error.to_string())).await,
+            Err(error) => {
+                set_status(self.client, &self.snapshot_kind, &snapshot.0, not_ready(&error.to_string())).await
+            }
         }
     }
 
@@ -244,9 +247,9 @@ impl Reconciler<'_> {
                 let metadata = content.metadata();
                 let preconditions = json!({ "uid": metadata.uid(), "resourceVersion": metadata.resource_version() });
                 let options = json!({ "preconditions": preconditions });
-                self.client.delete(self.content_kind, "", metadata.name(), &options).await.map(drop)
+                self.client.delete(&self.content_kind, "", metadata.name(), &options).await.map(drop)
             }
-            _ => set_status(self.client, self.content_kind, &content.0, self.inventory.content_status(content)).await,
+            _ => set_status(self.client, &self.content_kind, &content.0, self.inventory.content_status(content)).await,
         }
     }
 
@@ -271,7 +274,7 @@ impl Reconciler<'_> {
 
     async fn patch_content(&self, content: &Content, patch: &Value) -> Result<(), ApiError> {
         let name = content.metadata().name();
-        self.client.patch(self.content_kind, "", name, "", patch, PatchType::MergePatch).await.map(drop)
+        self.client.patch(&self.content_kind, "", name, "", patch, PatchType::MergePatch).await.map(drop)
     }
 }
 
@@ -302,7 +305,7 @@ fn exact_quantity(bytes: i64) -> Quantity {
 }
 
 /// Patches a status unless it already has these fields.
-async fn set_status(client: &Client, kind: &'static Kind, object: &Value, status: Value) -> Result<(), ApiError> {
+async fn set_status(client: &Client, kind: &Kind, object: &Value, status: Value) -> Result<(), ApiError> {
     let is_same = |(key, new): (&str, &Value)| match (key, &object["status"][key]) {
         // An error keeps the time at which it first occurred. Upstream's controller formats a size differently.
         ("error", old) => old["message"] == new["message"],

@@ -82,7 +82,7 @@ pub(super) fn adoption_warning(settings: &Settings) -> Option<String> {
 
 /// Warns about one of Traefik's routes in a cluster without Traefik.
 pub(super) fn route_warning(view: &View, kind: &Kind) -> Option<String> {
-    if !MIDDLEWARE_GROUPS.contains(&kind.group) || !ROUTE_PLURALS.contains(&kind.plural) {
+    if !MIDDLEWARE_GROUPS.contains(&kind.group()) || !ROUTE_PLURALS.contains(&kind.plural()) {
         return None;
     }
 

@@ -58,10 +58,10 @@ impl ClassAddresses {
     /// Returns whether an event concerns the Service of a class, or Traefik's Service, routes or certificates.
     pub(super) fn is_affected_by(&self, event: &Event) -> bool {
         let Some(parts) = api::key::parse(&event.subject().key) else { return false };
-        if parts.plural == SECRET.plural {
+        if parts.plural == SECRET.plural() {
             return self.tls.secrets().any(|secret| secret.namespace == parts.namespace && secret.name == parts.name);
         }
-        if parts.plural != SERVICE.plural {
+        if parts.plural != SERVICE.plural() {
             return ROUTE_PLURALS.contains(&parts.plural) || TLS_PLURALS.contains(&parts.plural);
         }
 

@@ -31,7 +31,7 @@ pub(super) struct PolicyUpdate {
 impl Policies {
     /// Returns whether an event may change the published policies.
     pub(super) fn is_affected_by(&self, parts: &Parts<'_>, event: &Event) -> bool {
-        let is_node = self.selects_nodes && parts.group.is_empty() && parts.plural == NODE.plural;
+        let is_node = self.selects_nodes && parts.group.is_empty() && parts.plural == NODE.plural();
         parts.group == cluster::GROUP || (is_node && changes_labels_or_addresses(event))
     }
 

@@ -160,11 +160,11 @@ impl Publisher {
         let new = &new.findings;
         for change in old.ingresses.diff(&new.ingresses) {
             let (DiffItem::Add(name, _) | DiffItem::Update { new: (name, _), .. } | DiffItem::Remove(name, _)) = change;
-            objects.insert(Key { plural: INGRESS.plural, name: name.clone() });
+            objects.insert(Key { plural: INGRESS.plural(), name: name.clone() });
         }
 
         for Key { plural, name } in objects {
-            if plural == INGRESS.plural {
+            if plural == INGRESS.plural() {
                 self.queues.refresh("ingress", controllers::Key::new(name.namespace, name.name));
             } else {
                 self.queues.refresh("gateway", key(plural, &name));
@@ -198,12 +198,12 @@ fn watched_prefixes() -> Vec<store::Key> {
 }
 
 /// Returns the served Gateway API kinds.
-fn gateway_plurals(catalog: &Catalog) -> Vec<&'static str> {
-    catalog.stored().filter(|kind| kind.group == GROUP).map(|kind| kind.plural).collect()
+fn gateway_plurals(catalog: &Catalog) -> Vec<String> {
+    catalog.stored().filter(|kind| kind.group() == GROUP).map(|kind| kind.plural().to_owned()).collect()
 }
 
 /// Returns whether every Gateway API kind that has stored objects is among the `defined` ones.
-fn knows_all_kinds(view: &View, defined: &[&str]) -> bool {
+fn knows_all_kinds(view: &View, defined: &[String]) -> bool {
     let is_unused = |plural: &str| view.range(&format!("{GROUP}/{plural}/"), None).next().is_none();
-    PLURALS.iter().all(|plural| defined.contains(plural) || is_unused(plural))
+    PLURALS.iter().all(|plural| defined.iter().any(|known| known == plural) || is_unused(plural))
 }

@@ -109,14 +109,14 @@ impl RouteReader {
         let Some(parts) = api::key::parse(&subject.key) else { return };
         let namespace_prefix = &subject.key[..subject.key.len() - parts.name.len()];
         changed.ingresses.extend(self.ingresses.dependents(namespace_prefix));
-        changed.namespaces |= parts.plural == api::kinds::namespace::NAMESPACE.plural;
-        changed.workers |= parts.plural == NODE.plural && workers::is_relabelled(event);
+        changed.namespaces |= parts.plural == api::kinds::namespace::NAMESPACE.plural();
+        changed.workers |= parts.plural == NODE.plural() && workers::is_relabelled(event);
 
         if self.policies.is_affected_by(&parts, event) {
             changed.policies = true;
-        } else if parts.plural == INGRESS_CLASS.plural {
+        } else if parts.plural == INGRESS_CLASS.plural() {
             changed.classes = true;
-        } else if parts.plural == INGRESS.plural {
+        } else if parts.plural == INGRESS.plural() {
             changed.ingresses.insert(Name::new(parts.namespace, parts.name));
         } else if let Some(key) = Key::new(parts.plural, parts.namespace, parts.name)
             && (self.is_used_secret(&key) || self.affects_gateways(parts.group, &key, event))
@@ -126,7 +126,7 @@ impl RouteReader {
     }
 
     fn is_used_secret(&self, key: &Key) -> bool {
-        key.plural == SECRET.plural && (self.secret_users.contains_key(&key.name) || is_account(&key.name))
+        key.plural == SECRET.plural() && (self.secret_users.contains_key(&key.name) || is_account(&key.name))
     }
 
     /// Returns whether an event changes an object of the Gateway API, or the part of another object that Gateways
@@ -152,7 +152,7 @@ impl RouteReader {
         }
 
         // `secrets` collects the Secrets whose certificates must be published again, which happens last.
-        let secrets = changed.others.iter().filter(|key| key.plural == SECRET.plural);
+        let secrets = changed.others.iter().filter(|key| key.plural == SECRET.plural());
         let mut secrets: BTreeSet<Name> = secrets.map(|key| key.name.clone()).collect();
         for name in changed.ingresses {
             self.read_ingress(view, name, &mut secrets);
@@ -225,7 +225,7 @@ impl RouteReader {
         };
 
         // A canary has no listeners, and uses the certificates of its primary.
-        let owner = route(INGRESS.plural, &name);
+        let owner = route(INGRESS.plural(), &name);
         if let Some(object) = object
             && source.as_ref().is_some_and(has_listeners)
         {
@@ -235,7 +235,7 @@ impl RouteReader {
             self.set_certificates(owner, BTreeSet::new(), DesiredCertificates::new(), secrets);
         }
 
-        self.register(view, INGRESS.group, Key { plural: INGRESS.plural, name }, source);
+        self.register(view, INGRESS.group(), Key { plural: INGRESS.plural(), name }, source);
     }
 
     fn publish_policies(&mut self, view: &View) {

@@ -48,7 +48,7 @@ struct Verb {
 
 /// One path of a resource, for rendering its operations.
 struct Endpoint<'a> {
-    resource: &'a Resource,
+    resource: &'a Resource<'a>,
     dialect: Dialect,
     /// Group, version and kind of the body.
     body: (&'a str, &'a str, &'a str),

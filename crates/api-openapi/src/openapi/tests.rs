@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use super::*;
 
 /// Returns all built-in resources.
-fn served() -> Vec<Resource> {
+fn served() -> Vec<Resource<'static>> {
     api::kinds::KINDS.iter().map(|kind| Resource::from(*kind)).collect()
 }
 
-fn group(group: &str, version: &str) -> Vec<Resource> {
+fn group(group: &str, version: &str) -> Vec<Resource<'static>> {
     served().into_iter().filter(|one| one.group == group && one.version == version).collect()
 }
 
@@ -103,7 +103,7 @@ fn collect_references<'a>(value: &'a Value, found: &mut BTreeSet<&'a str>) {
 }
 
 /// Returns all kinds that have a schema, including those that are not served yet.
-fn everything() -> Vec<Resource> {
+fn everything() -> Vec<Resource<'static>> {
     let verbs = &["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"];
     let resource = |(group, version, kind)| Resource {
         group,
@@ -168,7 +168,7 @@ fn custom_kinds_have_common_fields() {
             "spec": { "group": "example.com", "scope": "Cluster", "names": names, "versions": [version] },
             "status": { "acceptedNames": names, "conditions": [{ "type": "Established", "status": "True" }] },
         }));
-        let resources = [Resource::from(kinds[0])];
+        let resources = [Resource::from(&kinds[0])];
         let two = v2(&resources, "v1");
         let three = v3(&resources, "v1");
         [&two["definitions"], &three["components"]["schemas"]].map(|all| all["com.example.v1.Note"].clone())

@@ -8,8 +8,7 @@ use api_json::Value;
 
 use crate::managed::{Entry, Set, Writer, fields_of, walk};
 use crate::object_meta::ANNOTATIONS_MAX;
-use crate::schema::Node;
-use crate::type_info::Type;
+use crate::schema::Cursor;
 use crate::{meta, strict};
 
 /// kubectl's default field manager for server-side apply. Using another name opts out.
@@ -22,27 +21,26 @@ const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 pub(super) fn filter_conflicts<'e>(
     conflicts: Vec<(&'e Entry, Set)>,
     live: &Value,
-    ty: &'static Type,
+    node: Cursor<'_>,
     writer: &Writer<'_>,
 ) -> Vec<(&'e Entry, Set)> {
     if conflicts.is_empty() || writer.manager != KUBECTL {
         return conflicts;
     }
 
-    let Some(applied) = unchanged_fields(live, ty, writer) else { return conflicts };
+    let Some(applied) = unchanged_fields(live, node, writer) else { return conflicts };
     let remaining = conflicts.into_iter().map(|(entry, shared)| (entry, shared.difference(&applied)));
     remaining.filter(|(_, shared)| !shared.is_empty()).collect()
 }
 
 /// Returns the fields of the last applied configuration that still have the applied values.
-fn unchanged_fields(live: &Value, ty: &'static Type, writer: &Writer<'_>) -> Option<Set> {
+fn unchanged_fields(live: &Value, node: Cursor<'_>, writer: &Writer<'_>) -> Option<Set> {
     let (mut last, _) = strict::parse(meta::annotation(live, LAST_APPLIED)?.as_bytes()).ok()?;
-    strict::conform(&mut last, Some(ty)).ok()?;
+    node.conform(&mut last).ok()?;
     if meta::api_version(&last) != writer.api_version {
         return None;
     }
 
-    let node = Node::root(ty);
     let since = walk::compare(Some(&last), Some(live), node);
     Some(fields_of(&last, node).difference(&since.added).difference(&since.modified).difference(&since.removed))
 }

@@ -7,30 +7,28 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use api_json::{Map, Value};
 
 use crate::managed::walk::{element, group};
-use crate::schema::{Kind, Node};
+use crate::schema::{Cursor, Structure};
 
 /// Merges two values; the configuration wins. Returns `None` only if both are absent.
-pub(super) fn merge(live: Option<&Value>, config: Option<&Value>, node: Node) -> Option<Value> {
-    match (node.kind, live, config) {
+pub(super) fn merge(live: Option<&Value>, config: Option<&Value>, node: Cursor<'_>) -> Option<Value> {
+    match (node.structure(), live, config) {
         (_, None, other) | (_, other, None) => other.cloned(),
-        (Kind::Object(_) | Kind::Map(_), Some(Value::Object(live)), Some(Value::Object(config))) => {
+        (Structure::Fields, Some(Value::Object(live)), Some(Value::Object(config))) => {
             Some(Value::Object(merge_maps(live, config, node)))
         }
-        (Kind::Set(_) | Kind::Keyed(..), Some(Value::Array(live)), Some(Value::Array(config))) => {
+        (Structure::Set | Structure::Keyed, Some(Value::Array(live)), Some(Value::Array(config))) => {
             Some(Value::Array(merge_lists(live, config, node)))
         }
         // A null says nothing about the items, which may belong to other managers.
-        (Kind::Object(_) | Kind::Map(_), Some(Value::Object(items)), Some(Value::Null)) if !items.is_empty() => {
-            live.cloned()
-        }
-        (Kind::Set(_) | Kind::Keyed(..), Some(Value::Array(items)), Some(Value::Null)) if !items.is_empty() => {
+        (Structure::Fields, Some(Value::Object(items)), Some(Value::Null)) if !items.is_empty() => live.cloned(),
+        (Structure::Set | Structure::Keyed, Some(Value::Array(items)), Some(Value::Null)) if !items.is_empty() => {
             live.cloned()
         }
         (_, _, Some(config)) => Some(config.clone()),
     }
 }
 
-fn merge_maps(live: &Map, config: &Map, node: Node) -> Map {
+fn merge_maps(live: &Map, config: &Map, node: Cursor<'_>) -> Map {
     let names: BTreeSet<&String> = live.keys().chain(config.keys()).collect();
     let merged = names
         .into_iter()
@@ -40,7 +38,7 @@ fn merge_maps(live: &Map, config: &Map, node: Node) -> Map {
 
 /// Orders items as in the configuration and keeps live-only items in their relative positions. Each iteration consumes
 /// one item.
-fn merge_lists(live: &[Value], config: &[Value], node: Node) -> Vec<Value> {
+fn merge_lists(live: &[Value], config: &[Value], node: Cursor<'_>) -> Vec<Value> {
     let name = |(index, item): (usize, &Value)| element(item, index, node);
     let live_keys: Vec<String> = live.iter().enumerate().map(name).collect();
     let config_keys: Vec<String> = config.iter().enumerate().map(name).collect();
@@ -98,20 +96,20 @@ fn single<'a>(items: &BTreeMap<String, Vec<&'a Value>>, element: &str) -> Option
 }
 
 /// Finds the first list item in a configuration that has no identity of its own. Returns its path and what is wrong.
-pub(super) fn find_ambiguous_item(config: &Value, node: Node) -> Option<(String, &'static str)> {
+pub(super) fn find_ambiguous_item(config: &Value, node: Cursor<'_>) -> Option<(String, &'static str)> {
     match config {
         Value::Object(map) => map.iter().find_map(|(name, value)| {
             find_ambiguous_item(value, node.child(name)).map(|(below, why)| (format!(".{name}{below}"), why))
         }),
         Value::Array(items) => {
             let mut seen = BTreeSet::new();
-            let has_keys = matches!(node.kind, Kind::Set(_) | Kind::Keyed(..));
+            let has_keys = matches!(node.structure(), Structure::Set | Structure::Keyed);
             items.iter().enumerate().find_map(|(index, item)| {
                 // The name starts with `i:` if the item is identified only by its index.
                 let name = element(item, index, node);
-                let (below, why) = if item.is_null() && matches!(node.kind, Kind::Keyed(..)) {
+                let (below, why) = if item.is_null() && node.structure() == Structure::Keyed {
                     (String::new(), "associative list with keys may not have a null element")
-                } else if name.starts_with("i:") && has_optional_keys(node) {
+                } else if name.starts_with("i:") && node.has_optional_keys() {
                     (String::new(), "associative list with keys has an element that omits all key fields")
                 } else if has_keys && !seen.insert(name.clone()) {
                     (String::new(), "duplicate entries for key")
@@ -123,12 +121,4 @@ pub(super) fn find_ambiguous_item(config: &Value, node: Node) -> Option<(String,
         }
         _ => None,
     }
-}
-
-/// Returns whether a list's items are identified by fields that Go omits if they are empty. Any other key defaults to
-/// its zero value, which validation reports.
-fn has_optional_keys(node: Node) -> bool {
-    let Kind::Keyed(shape, names) = node.kind else { return false };
-    let mut keys = names.iter().filter_map(|name| shape.object()?.field(name));
-    !keys.any(|key| key.zero.is_some() || (key.required && !key.omits_zero))
 }

@@ -15,8 +15,8 @@ const fn by(manager: &'static str) -> Writer<'static> {
     }
 }
 
-fn ty(kind: &str) -> &'static Type {
-    type_info::of_kind("", "v1", kind).expect("built in")
+fn ty(kind: &str) -> Cursor<'static> {
+    type_info::of_kind("", "v1", kind).expect("built in").into()
 }
 
 fn config_map(data: &Value) -> Value {

@@ -88,35 +88,35 @@ impl Generator {
 }
 
 fn generate(kind: &Kind, seed: u64, items: usize) -> Value {
-    let ty = type_info::ty(kind.type_name).expect("every kind has a type");
+    let ty = type_info::ty(kind.type_name()).expect("every kind has a type");
     Generator { seed, items }.object(ty, 0, 10)
 }
 
 /// Runs everything that a kind does on create and on update of each subresource.
 fn write(kind: &Kind, mut object: Value) {
     let ctx = Ctx { now: jiff::Timestamp::UNIX_EPOCH };
-    (kind.hooks.warnings)(&object);
+    (kind.hooks().warnings)(&object);
     kind.default(&mut object);
-    (kind.hooks.prepare_create)(&mut object.clone(), &ctx);
+    (kind.hooks().prepare_create)(&mut object.clone(), &ctx);
     kind.validate(&object, None, &mut Errors::new());
 
     let mut new = object.clone();
-    (kind.hooks.prepare_update)(&mut new, &object);
-    (kind.hooks.stamp)(&mut new, &object, &ctx);
-    (kind.hooks.validate_update)(&new, &object, &mut Errors::new());
+    (kind.hooks().prepare_update)(&mut new, &object);
+    (kind.hooks().stamp)(&mut new, &object, &ctx);
+    (kind.hooks().validate_update)(&new, &object, &mut Errors::new());
 
-    for sub in kind.subresources.iter().filter(|sub| sub.type_name == kind.type_name) {
-        sub.prepare_update(&mut new, &object);
-        kind.hooks.validate_subresource.inspect(|validate| validate(sub.name, &new, &object, &mut Errors::new()));
+    for sub in kind.subresources().iter().filter(|sub| sub.type_name == kind.type_name()) {
+        kind.prepare_subresource_update(sub, &mut new, &object);
+        kind.hooks().validate_subresource.inspect(|validate| validate(sub.name, &new, &object, &mut Errors::new()));
     }
-    kind.columns.iter().for_each(|column| _ = (column.cell)(&object, ctx.now));
+    kind.columns().iter().for_each(|column| _ = (column.cell)(&object, ctx.now));
 }
 
 #[test]
 fn defaults_warnings_and_validation_of_every_kind_are_linear() {
-    for kind in KINDS.iter().filter(|kind| kind.storage.is_some()) {
+    for kind in KINDS.iter().filter(|kind| kind.is_stored()) {
         for seed in 0..SEEDS {
-            let what = format!("{} with seed {seed}", kind.kind);
+            let what = format!("{} with seed {seed}", kind.kind());
             assert_linear(&what, |items| reads(|| write(kind, generate(kind, seed, items))));
         }
     }
@@ -134,8 +134,8 @@ fn strategic_merge_managed_fields_and_apply_are_linear() {
         assert_linear("managed fields and apply", |items| {
             let (mut live, change) = pods(items);
             reads(|| {
-                managed::update(None, &mut live, ty, &WRITER);
-                apply::apply(Some(&live), &change, ty, &WRITER, true).expect("a valid configuration");
+                managed::update(None, &mut live, ty.into(), &WRITER);
+                apply::apply(Some(&live), &change, ty.into(), &WRITER, true).expect("a valid configuration");
             })
         });
     }
@@ -196,7 +196,7 @@ fn errors_and_warnings_do_not_multiply_the_input() {
 
     let volume = json!({ "name": long, "configMap": { "name": long, "items": vec![json!({ "path": "a" }); 5_000] } });
     let container = json!({ "ports": vec![json!({ "containerPort": 1 }); 5_000] });
-    let warnings = (POD.hooks.warnings)(&json!({ "spec": { "volumes": [volume], "containers": [container] } }));
+    let warnings = (POD.hooks().warnings)(&json!({ "spec": { "volumes": [volume], "containers": [container] } }));
     assert!(!warnings.is_empty() && warnings.iter().map(String::len).sum::<usize>() < 1 << 20);
 }
 

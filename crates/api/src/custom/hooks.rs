@@ -2,27 +2,37 @@
 
 use api_json::Value;
 
-use super::Custom;
-use crate::kinds::Hooks;
 use crate::kinds::read::carry_over;
+use crate::kinds::workload::scale;
+use crate::kinds::{Hooks, Subresource, writable};
 use crate::meta;
 
-/// Returns the hooks for a custom kind. With a status subresource, writes to the main resource cannot change `status`.
-pub(super) fn of(custom: &'static Custom, has_status: bool) -> Hooks {
-    let own = Hooks {
-        custom: Some(custom),
-        unconditional_update: false,
-        warnings,
-        warns_on_update: |new, old| {
-            unqualified_finalizers(new).any(|name| !meta::finalizers(old).any(|known| known == name))
-        },
-        ..Hooks::NONE
-    };
+/// The hooks of a custom kind whose `status` is an ordinary field.
+pub(super) const WITHOUT_STATUS: Hooks = Hooks {
+    prepare_create: |object, _| meta::set_generation(object, 1),
+    prepare_update: bump_generation,
+    unconditional_update: false,
+    warnings,
+    warns_on_update: |new, old| {
+        unqualified_finalizers(new).any(|name| !meta::finalizers(old).any(|known| known == name))
+    },
+    ..Hooks::NONE
+};
 
-    if has_status {
-        Hooks { prepare_create: new_without_status, prepare_update: preserve_status, ..own }
-    } else {
-        Hooks { prepare_create: |object, _| meta::set_generation(object, 1), prepare_update: bump_generation, ..own }
+/// With a status subresource, writes to the main resource cannot change `status`.
+pub(super) const WITH_STATUS: Hooks =
+    Hooks { prepare_create: new_without_status, prepare_update: preserve_status, ..WITHOUT_STATUS };
+
+/// Returns the subresources that a CRD enables.
+pub(super) fn subresources(has_status: bool, has_scale: bool) -> &'static [Subresource] {
+    const STATUS: Subresource = Subresource::status("", "", writable::STATUS_ONLY);
+    const SCALE: Subresource = scale::subresource(bump_generation);
+
+    match (has_status, has_scale) {
+        (true, true) => &[STATUS, SCALE],
+        (true, false) => &[STATUS],
+        (false, true) => &[SCALE],
+        (false, false) => &[],
     }
 }
 
@@ -49,7 +59,7 @@ fn preserve_status(new: &mut Value, old: &Value) {
 }
 
 /// Increments the generation if anything outside `metadata` changed.
-pub(super) fn bump_generation(new: &mut Value, old: &Value) {
+fn bump_generation(new: &mut Value, old: &Value) {
     let content = |object: &Value| {
         let fields = object.as_object().into_iter().flatten();
         fields

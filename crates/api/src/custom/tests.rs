@@ -49,23 +49,79 @@ fn crontab() -> Value {
     })
 }
 
-fn kind() -> &'static Kind {
-    kinds(&definition(&crontab()))[0]
+fn kind() -> Kind {
+    kinds(&definition(&crontab())).remove(0)
 }
 
 #[test]
 fn compiles_version_into_kind() {
     let kind = kind();
-    assert_eq!((kind.group, kind.version, kind.kind, kind.plural), ("stable.example.com", "v1", "CronTab", "crontabs"));
-    assert_eq!(kind.subresources.iter().map(|part| part.name).collect::<Vec<_>>(), ["status", "scale"]);
-    assert!(std::ptr::eq(kind, self::kind()), "it is compiled once");
+    assert_eq!(
+        (kind.group(), kind.version(), kind.kind(), kind.plural()),
+        ("stable.example.com", "v1", "CronTab", "crontabs")
+    );
+    assert_eq!(kind.subresources().iter().map(|part| part.name).collect::<Vec<_>>(), ["status", "scale"]);
+    assert!(kind.is(&self::kind()), "the same content is the same kind");
 
     let mut pending = definition(&crontab());
     pending["status"]["conditions"] = json!([]);
     assert!(kinds(&pending).is_empty());
 
-    let fields = kind.ty().unwrap().field("spec").unwrap().shape.object().unwrap();
-    assert!(matches!(&fields.field("hosts").unwrap().list, ListKind::Map(keys) if **keys == ["name"]));
+    assert_eq!(kind.schema().unwrap().child("spec").child("hosts").keys(), ["name"]);
+}
+
+#[test]
+fn a_changed_definition_is_another_kind_and_no_cache_key_repeats() {
+    let mut changed = definition(&crontab());
+    changed["metadata"]["generation"] = 2.into();
+    assert!(!kinds(&changed)[0].is(&kind()));
+
+    // The first kind is freed before the second is compiled, so both may have the same address.
+    let first = kind().cache_key();
+    assert_ne!(first, kind().cache_key());
+}
+
+#[test]
+fn merge_behavior_follows_the_schema() {
+    use crate::schema::Structure::{Fields, Keyed, Leaf, Set};
+
+    let text = json!({ "type": "string" });
+    let object = json!({ "type": "object", "properties": { "name": { "type": "string", "default": "a" } } });
+    let set = json!({ "type": "array", "items": text, "x-kubernetes-list-type": "set" });
+    let properties = json!({
+        "text": text,
+        "object": object,
+        "atomic": { "type": "object", "additionalProperties": text, "x-kubernetes-map-type": "atomic" },
+        "list": { "type": "array", "items": text },
+        "set": set,
+        "keyed": { "type": "array", "items": object, "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["name"] },
+        "sets": { "type": "object", "additionalProperties": set },
+        "free": { "type": "object", "x-kubernetes-preserve-unknown-fields": true },
+    });
+    let kind = kinds(&definition(&json!({ "type": "object", "properties": properties }))).remove(0);
+    let root = kind.schema().unwrap();
+
+    for (path, structure, is_untyped) in [
+        ("text", Leaf, false),
+        ("object", Fields, false),
+        ("object.unknown", Fields, true),
+        ("atomic", Leaf, false),
+        ("list", Leaf, false),
+        ("set", Set, false),
+        ("keyed", Keyed, false),
+        ("sets", Fields, false),
+        ("sets.any", Leaf, false),
+        ("free", Fields, true),
+        ("free.any", Fields, true),
+        ("apiVersion", Leaf, false),
+        ("metadata.finalizers", Set, false),
+    ] {
+        let at = path.split('.').fold(root, Cursor::child);
+        assert_eq!((at.structure(), at.is_untyped()), (structure, is_untyped), "{path}");
+    }
+
+    assert!(root.declares("metadata") && root.child("object").declares("name") && !root.child("sets").declares("any"));
+    assert_eq!(root.child("keyed").key_default("name"), Some("a".into()));
 }
 
 #[test]
@@ -134,19 +190,19 @@ fn rejects_invalid_values_with_upstream_messages() {
 fn table_shows_printer_columns() {
     let object = json!({ "metadata": { "name": "a" }, "spec": { "cronSpec": "* *" } });
     assert_eq!(kind().cells(&object, jiff::Timestamp::UNIX_EPOCH), [json!("a"), json!("* *")]);
-    assert_eq!(kind().columns.len(), 2);
+    assert_eq!(kind().columns().len(), 2);
 }
 
 #[test]
 fn scale_uses_configured_paths() {
     let mut object = json!({ "spec": { "size": 3 }, "status": { "size": 2, "labels": "a=b" } });
-    let view = scale::of(kind(), &object);
+    let view = scale::of(&kind(), &object);
     assert_eq!(
         (&view["spec"], &view["status"]),
         (&json!({ "replicas": 3 }), &json!({ "replicas": 2, "selector": "a=b" }))
     );
 
-    scale::apply(kind(), &mut object, &json!({ "spec": { "replicas": 5 } }));
+    scale::apply(&kind(), &mut object, &json!({ "spec": { "replicas": 5 } }));
     assert_eq!(object["spec"], json!({ "size": 5 }));
 }
 
@@ -181,7 +237,7 @@ fn rejects_non_structural_schema() {
 fn validates_embedded_resources() {
     let resource = json!({ "type": "object", "x-kubernetes-embedded-resource": true, "x-kubernetes-preserve-unknown-fields": true });
     let schema = json!({ "type": "object", "properties": { "all": { "type": "array", "items": resource } } });
-    let kind = kinds(&definition(&schema))[0];
+    let kind = kinds(&definition(&schema)).remove(0);
 
     let cases = [
         (json!({ "apiVersion": "v1", "kind": "Pod" }), vec![]),

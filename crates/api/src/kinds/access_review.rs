@@ -2,12 +2,12 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/authorization-resources/>.
 
-use super::{CREATE, Hooks, Kind, NameRule, columns};
+use super::{BuiltIn, CREATE, Hooks, Kind, NameRule, columns};
 
 const GROUP: &str = "authorization.k8s.io";
 
 /// Checks whether a user may perform an action.
-pub static SUBJECT_ACCESS_REVIEW: Kind = Kind {
+pub static SUBJECT_ACCESS_REVIEW: Kind = Kind::built_in(&BuiltIn {
     group: GROUP,
     version: "v1",
     kind: "SubjectAccessReview",
@@ -26,10 +26,10 @@ pub static SUBJECT_ACCESS_REVIEW: Kind = Kind {
     indexes: &[],
     columns: columns::DEFAULT,
     hooks: Hooks::NONE,
-};
+});
 
 /// Checks whether the caller may perform an action.
-pub static SELF_SUBJECT_ACCESS_REVIEW: Kind = Kind {
+pub static SELF_SUBJECT_ACCESS_REVIEW: Kind = Kind::built_in(&BuiltIn {
     group: GROUP,
     version: "v1",
     kind: "SelfSubjectAccessReview",
@@ -48,10 +48,10 @@ pub static SELF_SUBJECT_ACCESS_REVIEW: Kind = Kind {
     indexes: &[],
     columns: columns::DEFAULT,
     hooks: Hooks::NONE,
-};
+});
 
 /// Checks whether a user may perform an action in a namespace.
-pub static LOCAL_SUBJECT_ACCESS_REVIEW: Kind = Kind {
+pub static LOCAL_SUBJECT_ACCESS_REVIEW: Kind = Kind::built_in(&BuiltIn {
     group: GROUP,
     version: "v1",
     kind: "LocalSubjectAccessReview",
@@ -70,10 +70,10 @@ pub static LOCAL_SUBJECT_ACCESS_REVIEW: Kind = Kind {
     indexes: &[],
     columns: columns::DEFAULT,
     hooks: Hooks::NONE,
-};
+});
 
 /// Lists the caller's permissions in a namespace.
-pub static SELF_SUBJECT_RULES_REVIEW: Kind = Kind {
+pub static SELF_SUBJECT_RULES_REVIEW: Kind = Kind::built_in(&BuiltIn {
     group: GROUP,
     version: "v1",
     kind: "SelfSubjectRulesReview",
@@ -92,4 +92,4 @@ pub static SELF_SUBJECT_RULES_REVIEW: Kind = Kind {
     indexes: &[],
     columns: columns::DEFAULT,
     hooks: Hooks::NONE,
-};
+});

@@ -9,7 +9,7 @@ use super::columns::{AGE, NAME};
 use super::read::{child, items, text};
 use super::webhook_configuration::GROUP;
 use super::workload::{self, fill, number};
-use super::{Column, Ctx, Hooks, Kind, Storage, Subresource, writable};
+use super::{BuiltIn, Column, Ctx, Hooks, Kind, Storage, Subresource, writable};
 use crate::meta;
 use crate::selector::Labels;
 
@@ -21,7 +21,7 @@ mod variables;
 pub use type_check::check_types;
 
 /// ValidatingAdmissionPolicy of admissionregistration.k8s.io/v1.
-pub static VALIDATING_ADMISSION_POLICY: Kind = Kind {
+pub static VALIDATING_ADMISSION_POLICY: Kind = Kind::built_in(&BuiltIn {
     kind: "ValidatingAdmissionPolicy",
     list_kind: "ValidatingAdmissionPolicyList",
     plural: "validatingadmissionpolicies",
@@ -51,10 +51,10 @@ pub static VALIDATING_ADMISSION_POLICY: Kind = Kind {
         ..Hooks::NONE
     },
     ..BASE
-};
+});
 
 /// MutatingAdmissionPolicy of admissionregistration.k8s.io/v1.
-pub static MUTATING_ADMISSION_POLICY: Kind = Kind {
+pub static MUTATING_ADMISSION_POLICY: Kind = Kind::built_in(&BuiltIn {
     kind: "MutatingAdmissionPolicy",
     list_kind: "MutatingAdmissionPolicyList",
     plural: "mutatingadmissionpolicies",
@@ -77,10 +77,10 @@ pub static MUTATING_ADMISSION_POLICY: Kind = Kind {
         ..Hooks::NONE
     },
     ..BASE
-};
+});
 
 /// ValidatingAdmissionPolicyBinding of admissionregistration.k8s.io/v1.
-pub static VALIDATING_ADMISSION_POLICY_BINDING: Kind = Kind {
+pub static VALIDATING_ADMISSION_POLICY_BINDING: Kind = Kind::built_in(&BuiltIn {
     kind: "ValidatingAdmissionPolicyBinding",
     list_kind: "ValidatingAdmissionPolicyBindingList",
     plural: "validatingadmissionpolicybindings",
@@ -90,10 +90,10 @@ pub static VALIDATING_ADMISSION_POLICY_BINDING: Kind = Kind {
     columns: BINDING,
     hooks: Hooks { validate: |binding, errors| validate::binding(binding, true, errors), ..BINDING_HOOKS },
     ..BASE
-};
+});
 
 /// MutatingAdmissionPolicyBinding of admissionregistration.k8s.io/v1.
-pub static MUTATING_ADMISSION_POLICY_BINDING: Kind = Kind {
+pub static MUTATING_ADMISSION_POLICY_BINDING: Kind = Kind::built_in(&BuiltIn {
     kind: "MutatingAdmissionPolicyBinding",
     list_kind: "MutatingAdmissionPolicyBindingList",
     plural: "mutatingadmissionpolicybindings",
@@ -103,9 +103,9 @@ pub static MUTATING_ADMISSION_POLICY_BINDING: Kind = Kind {
     columns: BINDING,
     hooks: Hooks { validate: |binding, errors| validate::binding(binding, false, errors), ..BINDING_HOOKS },
     ..BASE
-};
+});
 
-const BASE: Kind = Kind { group: GROUP, categories: &["api-extensions"], ..Kind::STORED };
+const BASE: BuiltIn = BuiltIn { group: GROUP, categories: &["api-extensions"], ..BuiltIn::STORED };
 
 const BINDING_HOOKS: Hooks = Hooks {
     default: |binding| {

@@ -8,12 +8,12 @@ use super::columns::{AGE, NAME};
 use super::port::check_number;
 use super::read::{carry_over, is_true, items, text};
 use super::workload::{STATUS, count};
-use super::{Column, Ctx, Hooks, Kind, NameRule, Storage, Subresource, writable};
+use super::{BuiltIn, Column, Ctx, Hooks, Kind, NameRule, Storage, Subresource, writable};
 use crate::field::{Errors, Path};
 use crate::{condition, meta, names};
 
 /// APIService of apiregistration.k8s.io/v1.
-pub static API_SERVICE: Kind = Kind {
+pub static API_SERVICE: Kind = Kind::built_in(&BuiltIn {
     group: "apiregistration.k8s.io",
     kind: "APIService",
     list_kind: "APIServiceList",
@@ -48,8 +48,8 @@ pub static API_SERVICE: Kind = Kind {
         unconditional_update: false,
         ..Hooks::NONE
     },
-    ..Kind::STORED
-};
+    ..BuiltIn::STORED
+});
 
 /// The condition type that reports availability.
 pub const AVAILABLE: &str = "Available";

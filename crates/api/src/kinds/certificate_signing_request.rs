@@ -9,7 +9,7 @@ use api_views::{CertificateSigningRequest, CertificateSigningRequestCondition, C
 
 use super::columns::{AGE, NAME, NONE, human_duration};
 use super::read::carry_over;
-use super::{Column, Ctx, Hooks, Kind, NameRule, SelectableField, Storage, Subresource, writable};
+use super::{BuiltIn, Column, Ctx, Hooks, Kind, NameRule, SelectableField, Storage, Subresource, writable};
 use crate::meta;
 
 mod request;
@@ -19,7 +19,7 @@ mod validate;
 pub use request::{Request, read};
 
 /// CertificateSigningRequest of certificates.k8s.io/v1.
-pub static CERTIFICATE_SIGNING_REQUEST: Kind = Kind {
+pub static CERTIFICATE_SIGNING_REQUEST: Kind = Kind::built_in(&BuiltIn {
     group: "certificates.k8s.io",
     kind: KIND,
     list_kind: "CertificateSigningRequestList",
@@ -59,8 +59,8 @@ pub static CERTIFICATE_SIGNING_REQUEST: Kind = Kind {
         validate_subresource: Some(validate::part),
         ..Hooks::NONE
     },
-    ..Kind::STORED
-};
+    ..BuiltIn::STORED
+});
 
 const KIND: &str = "CertificateSigningRequest";
 

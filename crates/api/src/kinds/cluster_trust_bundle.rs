@@ -8,12 +8,12 @@ use api_json::Value;
 use api_views::ClusterTrustBundle;
 
 use super::columns::{NAME, NONE};
-use super::{Column, Hooks, Kind, NameRule, SelectableField, Storage, signer_name};
+use super::{BuiltIn, Column, Hooks, Kind, NameRule, SelectableField, Storage, signer_name};
 use crate::field::{Errors, Path};
 use crate::{names, pem};
 
 /// ClusterTrustBundle of certificates.k8s.io/v1.
-pub static CLUSTER_TRUST_BUNDLE: Kind = Kind {
+pub static CLUSTER_TRUST_BUNDLE: Kind = Kind::built_in(&BuiltIn {
     group: "certificates.k8s.io",
     kind: "ClusterTrustBundle",
     list_kind: "ClusterTrustBundleList",
@@ -39,8 +39,8 @@ pub static CLUSTER_TRUST_BUNDLE: Kind = Kind {
         }),
     ],
     hooks: Hooks { validate, validated_parts: &["/spec"], validate_update, unconditional_update: false, ..Hooks::NONE },
-    ..Kind::STORED
-};
+    ..BuiltIn::STORED
+});
 
 /// The signer of the API server's serving certificates.
 pub const API_SERVER_SIGNER: &str = "kubernetes.io/kube-apiserver-serving";

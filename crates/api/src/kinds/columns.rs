@@ -36,7 +36,7 @@ pub const CREATED_AT: Column =
 /// The columns of kinds that define none.
 pub const DEFAULT: &[Column] = &[NAME, CREATED_AT];
 
-impl Column {
+impl Column<'static> {
     /// Creates a string column.
     #[must_use]
     pub const fn text(

@@ -7,10 +7,10 @@ use api_json::{Value, json};
 
 use super::columns::NAME;
 use super::read::items;
-use super::{Column, Kind};
+use super::{BuiltIn, Column, Kind};
 
 /// Core v1 ComponentStatus.
-pub static COMPONENT_STATUS: Kind = Kind {
+pub static COMPONENT_STATUS: Kind = Kind::built_in(&BuiltIn {
     kind: "ComponentStatus",
     list_kind: "ComponentStatusList",
     plural: "componentstatuses",
@@ -29,8 +29,8 @@ pub static COMPONENT_STATUS: Kind = Kind {
         Column::text("Message", "The health check's message.", 0, |one, _| healthy(one, "message").into()),
         Column::text("Error", "The health check's error.", 0, |one, _| healthy(one, "error").into()),
     ],
-    ..Kind::STORED
-};
+    ..BuiltIn::STORED
+});
 
 /// Upstream's component names. In Mesh, every voter plays all of these roles.
 pub const COMPONENTS: &[&str] = &["controller-manager", "etcd-0", "scheduler"];

@@ -4,12 +4,12 @@ use api_json::Value;
 
 use super::columns::{AGE, NAME};
 use super::read::{base64_length, entries, immutable_fields};
-use super::{ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use super::{ALL_VERBS, BuiltIn, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
 use crate::field::{Errors, Path};
 use crate::names;
 
 /// Core v1 ConfigMap.
-pub static CONFIG_MAP: Kind = Kind {
+pub static CONFIG_MAP: Kind = Kind::built_in(&BuiltIn {
     group: "",
     version: "v1",
     kind: "ConfigMap",
@@ -28,7 +28,7 @@ pub static CONFIG_MAP: Kind = Kind {
     indexes: OWNER_INDEXES,
     columns: &[NAME, DATA, AGE],
     hooks: Hooks { validate, validate_update, ..Hooks::NONE },
-};
+});
 
 const DATA: Column = Column::text("Data", "Number of keys.", 0, |object, _| {
     Value::from(entries(object, "/data").count() + entries(object, "/binaryData").count())

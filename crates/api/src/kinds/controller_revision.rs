@@ -7,12 +7,12 @@ use api_json::Value;
 use super::columns::{AGE, NAME, NONE};
 use super::read::text;
 use super::workload::{NOT_NEGATIVE, count};
-use super::{ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use super::{ALL_VERBS, BuiltIn, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
 use crate::field::{Errors, Path};
 use crate::meta;
 
 /// ControllerRevision of apps/v1.
-pub static CONTROLLER_REVISION: Kind = Kind {
+pub static CONTROLLER_REVISION: Kind = Kind::built_in(&BuiltIn {
     group: "apps",
     version: "v1",
     kind: "ControllerRevision",
@@ -36,7 +36,7 @@ pub static CONTROLLER_REVISION: Kind = Kind {
         AGE,
     ],
     hooks: Hooks { validate, validate_update, ..Hooks::NONE },
-};
+});
 
 /// Formats the controlling owner as kubectl does: `kind.group/name`.
 fn controller(object: &Value) -> String {
@@ -97,7 +97,7 @@ mod tests {
         let check = |owners: Value, expect: &str| {
             let object = json!({ "metadata": { "name": "web-1", "ownerReferences": owners }, "revision": 2 });
             let cells: Vec<Value> = CONTROLLER_REVISION
-                .columns
+                .columns()
                 .iter()
                 .map(|column| (column.cell)(&object, Timestamp::UNIX_EPOCH))
                 .collect();

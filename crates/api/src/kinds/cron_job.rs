@@ -7,7 +7,9 @@ use api_json::{Value, json};
 use super::columns::{AGE, NAME, NONE, age};
 use super::read::{is_true, items, text};
 use super::workload::{self, SPEC, fill, not_negative, number};
-use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, job, writable};
+use super::{
+    ALL_VERBS, BuiltIn, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, job, writable,
+};
 use crate::cron::{self, Schedule};
 use crate::field::{Errors, Kind as Fault};
 use crate::meta;
@@ -16,7 +18,7 @@ use crate::meta;
 mod tests;
 
 /// CronJob of batch/v1.
-pub static CRON_JOB: Kind = Kind {
+pub static CRON_JOB: Kind = Kind::built_in(&BuiltIn {
     group: "batch",
     version: "v1",
     kind: "CronJob",
@@ -50,7 +52,7 @@ pub static CRON_JOB: Kind = Kind {
         warns_on_update: Hooks::spec_changed,
         ..Hooks::NONE
     },
-};
+});
 
 const TYPE: &str = "io.k8s.api.batch.v1.CronJob";
 

@@ -9,11 +9,11 @@ use api_views::{CSIDriver, CSIDriverSpec, StorageTokenRequest};
 
 use super::columns::{AGE, NAME};
 use super::workload::{fill, prepare_update};
-use super::{Column, Hooks, Kind, Storage};
+use super::{BuiltIn, Column, Hooks, Kind, Storage};
 use crate::field::{Errors, Path};
 
 /// CSIDriver of storage.k8s.io/v1.
-pub static CSI_DRIVER: Kind = Kind {
+pub static CSI_DRIVER: Kind = Kind::built_in(&BuiltIn {
     group: "storage.k8s.io",
     kind: "CSIDriver",
     list_kind: "CSIDriverList",
@@ -33,8 +33,8 @@ pub static CSI_DRIVER: Kind = Kind {
         unconditional_update: false,
         ..Hooks::NONE
     },
-    ..Kind::STORED
-};
+    ..BuiltIn::STORED
+});
 
 const COLUMNS: &[Column] = &[
     NAME,
@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn applies_defaults_and_validates_tokens() {
         let mut driver = json!({ "spec": { "tokenRequests": [{ "audience": "a" }, { "audience": "a" }] } });
-        (CSI_DRIVER.hooks.default)(&mut driver);
+        (CSI_DRIVER.hooks().default)(&mut driver);
         assert_eq!(driver["spec"]["fsGroupPolicy"], "ReadWriteOnceWithFSType");
         assert_eq!(driver["spec"]["volumeLifecycleModes"], json!(["Persistent"]));
         assert_eq!(driver["spec"]["preventPodSchedulingIfMissing"], false);

@@ -10,12 +10,12 @@ use super::columns::{AGE, NAME};
 use super::pod::validate::remote::driver;
 use super::read::{items, text};
 use super::workload::number;
-use super::{Hooks, Kind, Storage};
+use super::{BuiltIn, Hooks, Kind, Storage};
 use crate::field::{Errors, Path};
 use crate::names;
 
 /// CSINode of storage.k8s.io/v1.
-pub static CSI_NODE: Kind = Kind {
+pub static CSI_NODE: Kind = Kind::built_in(&BuiltIn {
     group: "storage.k8s.io",
     kind: "CSINode",
     list_kind: "CSINodeList",
@@ -31,8 +31,8 @@ pub static CSI_NODE: Kind = Kind {
         AGE,
     ],
     hooks: Hooks { validate, validate_update, unconditional_update: false, ..Hooks::NONE },
-    ..Kind::STORED
-};
+    ..BuiltIn::STORED
+});
 
 /// Maximum length of a driver's `nodeID`, in bytes.
 const NODE_ID_MAX: usize = 256;

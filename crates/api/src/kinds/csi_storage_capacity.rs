@@ -5,13 +5,13 @@
 use api_json::Value;
 
 use super::read::{text, unchanged_fields};
-use super::{Hooks, Kind, Storage, columns};
+use super::{BuiltIn, Hooks, Kind, Storage, columns};
 use crate::field::{Errors, Path};
 use crate::quantity::Quantity;
 use crate::{names, selector};
 
 /// CSIStorageCapacity of storage.k8s.io/v1.
-pub static CSI_STORAGE_CAPACITY: Kind = Kind {
+pub static CSI_STORAGE_CAPACITY: Kind = Kind::built_in(&BuiltIn {
     group: "storage.k8s.io",
     kind: "CSIStorageCapacity",
     list_kind: "CSIStorageCapacityList",
@@ -29,8 +29,8 @@ pub static CSI_STORAGE_CAPACITY: Kind = Kind {
         unconditional_update: false,
         ..Hooks::NONE
     },
-    ..Kind::STORED
-};
+    ..BuiltIn::STORED
+});
 
 fn validate(capacity: &Value, errors: &mut Errors) {
     if let Some(topology) = capacity.get("nodeTopology") {

@@ -10,8 +10,8 @@ use api_views::{CustomResourceDefinition, CustomResourceDefinitionSpec};
 use super::api_service::name_of;
 use super::read::{child, owner_uids};
 use super::{
-    ALL_VERBS, Column, Ctx, Hooks, Index, Kind, NameRule, OWNER_INDEX, Storage, Subresource, columns, workload,
-    writable,
+    ALL_VERBS, BuiltIn, Column, Ctx, Hooks, Index, Kind, NameRule, OWNER_INDEX, Storage, Subresource, columns,
+    workload, writable,
 };
 use crate::condition;
 use crate::custom::definition;
@@ -25,7 +25,7 @@ pub const NAMES_INDEX: &str = "spec.names";
 const TYPE: &str = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.CustomResourceDefinition";
 
 /// CustomResourceDefinition of apiextensions.k8s.io/v1.
-pub static CUSTOM_RESOURCE_DEFINITION: Kind = Kind {
+pub static CUSTOM_RESOURCE_DEFINITION: Kind = Kind::built_in(&BuiltIn {
     group: "apiextensions.k8s.io",
     version: "v1",
     kind: "CustomResourceDefinition",
@@ -65,7 +65,7 @@ pub static CUSTOM_RESOURCE_DEFINITION: Kind = Kind {
         unconditional_update: false,
         ..Hooks::NONE
     },
-};
+});
 
 const COLUMNS: &[Column] = &[
     columns::NAME,

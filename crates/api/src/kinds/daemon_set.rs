@@ -7,12 +7,12 @@ use super::read::{child, text};
 use super::workload::{
     self, CONTAINERS, IMAGES, SELECTOR, SPEC, SelectorMessages, count, fill, not_negative, number, percent,
 };
-use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, writable};
+use super::{ALL_VERBS, BuiltIn, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, writable};
 use crate::field::Errors;
 use crate::meta;
 
 /// DaemonSet of apps/v1.
-pub static DAEMON_SET: Kind = Kind {
+pub static DAEMON_SET: Kind = Kind::built_in(&BuiltIn {
     group: "apps",
     version: "v1",
     kind: KIND,
@@ -46,7 +46,7 @@ pub static DAEMON_SET: Kind = Kind {
         warns_on_update: Hooks::spec_changed,
         ..Hooks::NONE
     },
-};
+});
 
 const KIND: &str = "DaemonSet";
 

@@ -5,12 +5,12 @@ use api_json::{Value, json};
 use super::columns::{AGE, NAME};
 use super::read::{carry_over, child, text};
 use super::workload::{self, CONTAINERS, IMAGES, SELECTOR, SPEC, count, fill, not_negative, percent, scale};
-use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, writable};
+use super::{ALL_VERBS, BuiltIn, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, writable};
 use crate::field::Errors;
 use crate::meta;
 
 /// Deployment of apps/v1.
-pub static DEPLOYMENT: Kind = Kind {
+pub static DEPLOYMENT: Kind = Kind::built_in(&BuiltIn {
     group: "apps",
     version: "v1",
     kind: "Deployment",
@@ -41,7 +41,7 @@ pub static DEPLOYMENT: Kind = Kind {
         warns_on_update: Hooks::spec_changed,
         ..Hooks::NONE
     },
-};
+});
 
 const TYPE: &str = "io.k8s.api.apps.v1.Deployment";
 

@@ -7,12 +7,12 @@ use api_json::Value;
 use super::device::{LIST_MAX, configs, selectors};
 use super::read::items;
 use super::workload::prepare_update;
-use super::{Ctx, Hooks, Kind, Storage};
+use super::{BuiltIn, Ctx, Hooks, Kind, Storage};
 use crate::field::{Errors, Path};
 use crate::{meta, names};
 
 /// DeviceClass of resource.k8s.io/v1.
-pub static DEVICE_CLASS: Kind = Kind {
+pub static DEVICE_CLASS: Kind = Kind::built_in(&BuiltIn {
     group: "resource.k8s.io",
     kind: "DeviceClass",
     list_kind: "DeviceClassList",
@@ -21,8 +21,8 @@ pub static DEVICE_CLASS: Kind = Kind {
     type_name: "io.k8s.api.resource.v1.DeviceClass",
     storage: Some(Storage { prefix: "resource.k8s.io/deviceclasses", other: None }),
     hooks: Hooks { prepare_create, prepare_update, validate, ..Hooks::NONE },
-    ..Kind::STORED
-};
+    ..BuiltIn::STORED
+});
 
 fn prepare_create(class: &mut Value, _: &Ctx) {
     meta::set_generation(class, 1);

@@ -9,14 +9,14 @@ use api_views::{DeviceRequestAllocationResult, DeviceTaint, DeviceTaintRule, Dev
 use super::columns::{AGE, NAME, age};
 use super::pod::validate::remote::driver;
 use super::read::owner_uids;
-use super::{Column, Ctx, Hooks, Index, Kind, OWNER_INDEX, Storage, Subresource, device, workload, writable};
+use super::{BuiltIn, Column, Ctx, Hooks, Index, Kind, OWNER_INDEX, Storage, Subresource, device, workload, writable};
 use crate::field::{Errors, Path};
 use crate::{condition, meta};
 
 const TYPE: &str = "io.k8s.api.resource.v1.DeviceTaintRule";
 
 /// DeviceTaintRule of resource.k8s.io/v1.
-pub static DEVICE_TAINT_RULE: Kind = Kind {
+pub static DEVICE_TAINT_RULE: Kind = Kind::built_in(&BuiltIn {
     group: "resource.k8s.io",
     kind: "DeviceTaintRule",
     list_kind: "DeviceTaintRuleList",
@@ -47,8 +47,8 @@ pub static DEVICE_TAINT_RULE: Kind = Kind {
         validate_subresource: Some(|_, new, _, errors| validate_status(new, errors)),
         ..Hooks::NONE
     },
-    ..Kind::STORED
-};
+    ..BuiltIn::STORED
+});
 
 /// The index of rules by the effect of their taint.
 pub const EFFECT_INDEX: &str = "taintEffect";

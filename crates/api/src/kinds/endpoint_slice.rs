@@ -5,7 +5,7 @@ use api_json::Value;
 
 use super::columns::{AGE, NAME};
 use super::read::{items, owner_uids, text};
-use super::{ALL_VERBS, Column, Hooks, Index, Kind, NameRule, OWNER_INDEX, Storage};
+use super::{ALL_VERBS, BuiltIn, Column, Hooks, Index, Kind, NameRule, OWNER_INDEX, Storage};
 use crate::{address, meta};
 
 mod validate;
@@ -20,7 +20,7 @@ pub const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 pub const SERVICE_INDEX: &str = "service";
 
 /// EndpointSlice of discovery.k8s.io/v1.
-pub static ENDPOINT_SLICE: Kind = Kind {
+pub static ENDPOINT_SLICE: Kind = Kind::built_in(&BuiltIn {
     group: "discovery.k8s.io",
     version: "v1",
     kind: "EndpointSlice",
@@ -54,7 +54,7 @@ pub static ENDPOINT_SLICE: Kind = Kind {
         warns_on_update: |_, _| true,
         ..Hooks::NONE
     },
-};
+});
 
 fn warnings(slice: &Value) -> Vec<String> {
     let is_fqdn = text(slice, "/addressType") == "FQDN";

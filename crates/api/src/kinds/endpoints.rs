@@ -5,13 +5,13 @@ use api_json::Value;
 
 use super::columns::{AGE, NAME, NONE};
 use super::read::{items, text};
-use super::{ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use super::{ALL_VERBS, BuiltIn, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
 use crate::address;
 
 mod validate;
 
 /// Core v1 Endpoints.
-pub static ENDPOINTS: Kind = Kind {
+pub static ENDPOINTS: Kind = Kind::built_in(&BuiltIn {
     group: "",
     version: "v1",
     kind: "Endpoints",
@@ -37,7 +37,7 @@ pub static ENDPOINTS: Kind = Kind {
         create_on_update: true,
         ..Hooks::NONE
     },
-};
+});
 
 const ADDRESSES: Column = Column::text("Endpoints", "The ready addresses.", 0, |object, _| addresses(object).into());
 

@@ -2,14 +2,14 @@
 //! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/event-v1/>.
 
 use super::read::text;
-use super::{ALL_VERBS, Hooks, Index, Kind, NameRule, OtherVersion, SelectableField, Storage};
+use super::{ALL_VERBS, BuiltIn, Hooks, Index, Kind, NameRule, OtherVersion, SelectableField, Storage};
 
 mod convert;
 mod table;
 mod validate;
 
 /// Core v1 Event.
-pub static CORE_EVENT: Kind = Kind {
+pub static CORE_EVENT: Kind = Kind::built_in(&BuiltIn {
     group: "",
     version: "v1",
     kind: "Event",
@@ -28,10 +28,10 @@ pub static CORE_EVENT: Kind = Kind {
     indexes: INDEXES,
     columns: table::CORE_COLUMNS,
     hooks: Hooks { validate: validate::core, create_on_update: true, ..Hooks::NONE },
-};
+});
 
 /// Event of events.k8s.io/v1.
-pub static EVENT: Kind = Kind {
+pub static EVENT: Kind = Kind::built_in(&BuiltIn {
     group: "events.k8s.io",
     version: "v1",
     kind: "Event",
@@ -59,7 +59,7 @@ pub static EVENT: Kind = Kind {
         create_on_update: true,
         ..Hooks::NONE
     },
-};
+});
 
 /// Indexes Events by the UID of the involved object, for `kubectl describe`.
 const INDEXES: &[Index] =

@@ -8,7 +8,7 @@ use api_json::{Value, json};
 use super::columns::{AGE, NAME, NONE};
 use super::read::{child, text};
 use super::workload::{count, fill, prepare_update};
-use super::{Column, Ctx, Hooks, Kind, Storage, Subresource, writable};
+use super::{BuiltIn, Column, Ctx, Hooks, Kind, Storage, Subresource, writable};
 use crate::field::{Errors, Path};
 use crate::{condition, meta};
 
@@ -16,7 +16,7 @@ pub mod defaults;
 mod validate;
 
 /// FlowSchema of flowcontrol.apiserver.k8s.io/v1.
-pub static FLOW_SCHEMA: Kind = Kind {
+pub static FLOW_SCHEMA: Kind = Kind::built_in(&BuiltIn {
     group: GROUP,
     kind: "FlowSchema",
     list_kind: "FlowSchemaList",
@@ -54,11 +54,11 @@ pub static FLOW_SCHEMA: Kind = Kind {
         },
         ..Hooks::NONE
     },
-    ..Kind::STORED
-};
+    ..BuiltIn::STORED
+});
 
 /// PriorityLevelConfiguration of flowcontrol.apiserver.k8s.io/v1.
-pub static PRIORITY_LEVEL_CONFIGURATION: Kind = Kind {
+pub static PRIORITY_LEVEL_CONFIGURATION: Kind = Kind::built_in(&BuiltIn {
     group: GROUP,
     kind: "PriorityLevelConfiguration",
     list_kind: "PriorityLevelConfigurationList",
@@ -104,8 +104,8 @@ pub static PRIORITY_LEVEL_CONFIGURATION: Kind = Kind {
         validate_ratcheted: validate::status,
         ..Hooks::NONE
     },
-    ..Kind::STORED
-};
+    ..BuiltIn::STORED
+});
 
 /// The API group of both kinds.
 pub const GROUP: &str = "flowcontrol.apiserver.k8s.io";

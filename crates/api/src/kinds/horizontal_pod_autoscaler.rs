@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use super::columns::{AGE, NAME, NONE, UNKNOWN};
 use super::read::child;
 use super::workload::{self, fill, not_negative};
-use super::{Column, Ctx, Hooks, Kind, OtherVersion, Storage, Subresource, writable};
+use super::{BuiltIn, Column, Ctx, Hooks, Kind, OtherVersion, Storage, Subresource, writable};
 use crate::field::{Errors, Path};
 
 mod annotations;
@@ -17,7 +17,7 @@ mod v1;
 mod validate;
 
 /// HorizontalPodAutoscaler of autoscaling/v2.
-pub static HORIZONTAL_POD_AUTOSCALER: Kind = Kind {
+pub static HORIZONTAL_POD_AUTOSCALER: Kind = Kind::built_in(&BuiltIn {
     version: "v2",
     type_name: "io.k8s.api.autoscaling.v2.HorizontalPodAutoscaler",
     subresources: &[STATUS],
@@ -25,10 +25,20 @@ pub static HORIZONTAL_POD_AUTOSCALER: Kind = Kind {
     columns: COLUMNS,
     hooks: HOOKS,
     ..BASE
-};
+});
+
+const V1_COLUMNS: &[Column<'_>] = &[
+    NAME,
+    COLUMNS[1],
+    Column { cell: |autoscaler, _| v1::targets(autoscaler).into(), ..COLUMNS[2] },
+    COLUMNS[3],
+    COLUMNS[4],
+    COLUMNS[5],
+    AGE,
+];
 
 /// HorizontalPodAutoscaler of autoscaling/v1.
-pub static HORIZONTAL_POD_AUTOSCALER_V1: Kind = Kind {
+pub static HORIZONTAL_POD_AUTOSCALER_V1: Kind = Kind::built_in(&BuiltIn {
     type_name: "io.k8s.api.autoscaling.v1.HorizontalPodAutoscaler",
     subresources: &[Subresource {
         type_name: "io.k8s.api.autoscaling.v1.HorizontalPodAutoscaler",
@@ -43,15 +53,7 @@ pub static HORIZONTAL_POD_AUTOSCALER_V1: Kind = Kind {
             from_storage: v1::from_storage,
         }),
     }),
-    columns: &[
-        NAME,
-        COLUMNS[1],
-        Column { cell: |autoscaler, _| v1::targets(autoscaler).into(), ..COLUMNS[2] },
-        COLUMNS[3],
-        COLUMNS[4],
-        COLUMNS[5],
-        AGE,
-    ],
+    columns: V1_COLUMNS,
     hooks: Hooks {
         default: |autoscaler| v1::as_v2(autoscaler, default),
         prepare_create: |autoscaler, ctx| v1::as_v2(autoscaler, |autoscaler| prepare_create(autoscaler, ctx)),
@@ -62,11 +64,11 @@ pub static HORIZONTAL_POD_AUTOSCALER_V1: Kind = Kind {
         ..HOOKS
     },
     ..BASE
-};
+});
 
 /// HorizontalPodAutoscaler of autoscaling/v2beta2, which Kubernetes removed in 1.26 but some charts still use. It has
 /// the fields of v2.
-pub static HORIZONTAL_POD_AUTOSCALER_V2BETA2: Kind = Kind {
+pub static HORIZONTAL_POD_AUTOSCALER_V2BETA2: Kind = Kind::built_in(&BuiltIn {
     version: "v2beta2",
     storage: Some(Storage {
         prefix: PREFIX,
@@ -84,7 +86,7 @@ pub static HORIZONTAL_POD_AUTOSCALER_V2BETA2: Kind = Kind {
     subresources: &[STATUS],
     columns: COLUMNS,
     ..BASE
-};
+});
 
 const HOOKS: Hooks = Hooks {
     default,
@@ -95,7 +97,7 @@ const HOOKS: Hooks = Hooks {
     ..Hooks::NONE
 };
 
-const BASE: Kind = Kind {
+const BASE: BuiltIn = BuiltIn {
     group: "autoscaling",
     kind: "HorizontalPodAutoscaler",
     list_kind: "HorizontalPodAutoscalerList",
@@ -104,7 +106,7 @@ const BASE: Kind = Kind {
     short_names: &["hpa"],
     categories: &["all"],
     namespaced: true,
-    ..Kind::STORED
+    ..BuiltIn::STORED
 };
 
 const STATUS: Subresource = Subresource::status(

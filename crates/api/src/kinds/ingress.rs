@@ -8,11 +8,13 @@ use api_json::{Value, json};
 
 use super::columns::{AGE, NAME, NONE, addresses};
 use super::read::{items, text};
-use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, workload, writable};
+use super::{
+    ALL_VERBS, BuiltIn, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, workload, writable,
+};
 use crate::meta;
 
 /// Ingress of networking.k8s.io/v1.
-pub static INGRESS: Kind = Kind {
+pub static INGRESS: Kind = Kind::built_in(&BuiltIn {
     group: "networking.k8s.io",
     version: "v1",
     kind: "Ingress",
@@ -38,7 +40,7 @@ pub static INGRESS: Kind = Kind {
         warnings,
         ..Hooks::NONE
     },
-};
+});
 
 const TYPE: &str = "io.k8s.api.networking.v1.Ingress";
 

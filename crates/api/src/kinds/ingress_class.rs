@@ -6,12 +6,12 @@ use api_json::Value;
 
 use super::columns::{AGE, NAME, NONE};
 use super::read::text;
-use super::{ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use super::{ALL_VERBS, BuiltIn, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
 use crate::field::{Errors, Path};
 use crate::{meta, names};
 
 /// IngressClass of networking.k8s.io/v1.
-pub static INGRESS_CLASS: Kind = Kind {
+pub static INGRESS_CLASS: Kind = Kind::built_in(&BuiltIn {
     group: "networking.k8s.io",
     version: "v1",
     kind: "IngressClass",
@@ -37,7 +37,7 @@ pub static INGRESS_CLASS: Kind = Kind {
         AGE,
     ],
     hooks: Hooks { default, prepare_create, prepare_update, validate, validate_update, ..Hooks::NONE },
-};
+});
 
 /// The annotation that marks the default class.
 pub const DEFAULT_ANNOTATION: &str = "ingressclass.kubernetes.io/is-default-class";

@@ -8,12 +8,12 @@ use api_json::Value;
 
 use super::columns::{NAME, NONE};
 use super::read::text;
-use super::{ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage};
+use super::{ALL_VERBS, BuiltIn, Column, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage};
 use crate::field::{Errors, Path};
 use crate::names;
 
 /// IPAddress of networking.k8s.io/v1.
-pub static IP_ADDRESS: Kind = Kind {
+pub static IP_ADDRESS: Kind = Kind::built_in(&BuiltIn {
     group: "networking.k8s.io",
     version: "v1",
     kind: "IPAddress",
@@ -32,7 +32,7 @@ pub static IP_ADDRESS: Kind = Kind {
     indexes: OWNER_INDEXES,
     columns: &[NAME, PARENT],
     hooks: Hooks { validate, validate_ratcheted, validate_update, ..Hooks::NONE },
-};
+});
 
 const PARENT_FIELDS: &[SelectableField] = &[];
 

@@ -13,7 +13,8 @@ use super::pod::warnings;
 use super::read::{child, text};
 use super::workload::{self, CONTAINERS, IMAGES, SELECTOR, SPEC, count, fill};
 use super::{
-    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource, writable,
+    ALL_VERBS, BuiltIn, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource,
+    writable,
 };
 use crate::field::Errors;
 use crate::{condition, meta, names};
@@ -27,7 +28,7 @@ mod update;
 pub(super) mod validate;
 
 /// Job of batch/v1.
-pub static JOB: Kind = Kind {
+pub static JOB: Kind = Kind::built_in(&BuiltIn {
     group: "batch",
     version: "v1",
     kind: "Job",
@@ -63,7 +64,7 @@ pub static JOB: Kind = Kind {
         warns_on_update: Hooks::spec_changed,
         ..Hooks::NONE
     },
-};
+});
 
 const TYPE: &str = "io.k8s.api.batch.v1.Job";
 

@@ -4,12 +4,12 @@ use api_json::Value;
 
 use super::columns::{AGE, NAME};
 use super::read::text;
-use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use super::{ALL_VERBS, BuiltIn, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
 use crate::field::{Errors, Path};
 use crate::names;
 
 /// Lease of coordination.k8s.io/v1.
-pub static LEASE: Kind = Kind {
+pub static LEASE: Kind = Kind::built_in(&BuiltIn {
     group: "coordination.k8s.io",
     version: "v1",
     kind: "Lease",
@@ -35,7 +35,7 @@ pub static LEASE: Kind = Kind {
         unconditional_update: false,
         ..Hooks::NONE
     },
-};
+});
 
 const HOLDER: Column = Column::text("Holder", "The identity of the current holder.", 0, |object, _| {
     text(object, "/spec/holderIdentity").into()

@@ -9,13 +9,13 @@ use api_json::Value;
 use super::pod::validate::primitives::qualified;
 use super::pod::validate::resources::{self, NameCheck};
 use super::read::{child, entries, items, text};
-use super::{ALL_VERBS, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, columns};
+use super::{ALL_VERBS, BuiltIn, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, columns};
 use crate::field::{Errors, Path};
 use crate::meta;
 use crate::quantity::Quantity;
 
 /// Core v1 LimitRange.
-pub static LIMIT_RANGE: Kind = Kind {
+pub static LIMIT_RANGE: Kind = Kind::built_in(&BuiltIn {
     group: "",
     version: "v1",
     kind: "LimitRange",
@@ -34,7 +34,7 @@ pub static LIMIT_RANGE: Kind = Kind {
     indexes: OWNER_INDEXES,
     columns: columns::DEFAULT,
     hooks: Hooks { default, prepare_create, validate, create_on_update: true, ..Hooks::NONE },
-};
+});
 
 const TYPES: &[&str] = &["Pod", "Container", "PersistentVolumeClaim"];
 

@@ -4,12 +4,14 @@ use api_json::{Value, json};
 
 use super::columns::{AGE, NAME};
 use super::read::{carry_over, child, items, text};
-use super::{Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource, writable};
+use super::{
+    BuiltIn, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource, writable,
+};
 use crate::field::{Errors, Path};
 use crate::{meta, names};
 
 /// Core v1 Namespace.
-pub static NAMESPACE: Kind = Kind {
+pub static NAMESPACE: Kind = Kind::built_in(&BuiltIn {
     group: "",
     version: "v1",
     kind: "Namespace",
@@ -38,7 +40,7 @@ pub static NAMESPACE: Kind = Kind {
         validate_subresource: Some(validate_status),
         ..Hooks::NONE
     },
-};
+});
 
 const TYPE: &str = "io.k8s.api.core.v1.Namespace";
 

@@ -9,12 +9,12 @@ use api_json::Value;
 use super::columns::{AGE, NAME, NONE};
 use super::port::{check_number_or_name, check_protocol};
 use super::read::{child, items, text};
-use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use super::{ALL_VERBS, BuiltIn, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
 use crate::field::{Errors, Path};
 use crate::{address, meta, selector};
 
 /// NetworkPolicy of networking.k8s.io/v1.
-pub static NETWORK_POLICY: Kind = Kind {
+pub static NETWORK_POLICY: Kind = Kind::built_in(&BuiltIn {
     group: "networking.k8s.io",
     version: "v1",
     kind: "NetworkPolicy",
@@ -39,7 +39,7 @@ pub static NETWORK_POLICY: Kind = Kind {
         AGE,
     ],
     hooks: Hooks { default, prepare_create, prepare_update, validate, validate_ratcheted, ..Hooks::NONE },
-};
+});
 
 const SPEC: Path<'static> = Path::new("spec");
 

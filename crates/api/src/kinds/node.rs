@@ -7,7 +7,8 @@ mod validate;
 use super::columns::{AGE, NAME, NONE, UNKNOWN};
 use super::read::{carry_over, entries, is_true, items, text};
 use super::{
-    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource, writable,
+    ALL_VERBS, BuiltIn, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource,
+    writable,
 };
 use crate::{address, condition};
 
@@ -22,7 +23,7 @@ pub const BACKUP_TARGET: &str = "local.mesh.dev/backup-target";
 pub const CLOUD_PROVIDER: &str = "mesh.dev/cloud-provider";
 
 /// Core v1 Node.
-pub static NODE: Kind = Kind {
+pub static NODE: Kind = Kind::built_in(&BuiltIn {
     group: "",
     version: "v1",
     kind: "Node",
@@ -73,7 +74,7 @@ pub static NODE: Kind = Kind {
         warns_on_update: |_, _| true,
         ..Hooks::NONE
     },
-};
+});
 
 fn warnings(node: &Value) -> Vec<String> {
     let deprecated = [

@@ -7,7 +7,7 @@ use modes::{FILESYSTEM, UNSET};
 
 use super::columns::{AGE, NAME};
 use super::read::{carry_over, child, text};
-use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, Storage, Subresource, writable};
+use super::{ALL_VERBS, BuiltIn, Column, Ctx, Hooks, Kind, NameRule, Storage, Subresource, writable};
 use crate::meta;
 use crate::quantity::Quantity;
 
@@ -22,7 +22,7 @@ pub(super) mod validate;
 const TYPE: &str = "io.k8s.api.core.v1.PersistentVolume";
 
 /// PersistentVolume of core v1.
-pub static PERSISTENT_VOLUME: Kind = Kind {
+pub static PERSISTENT_VOLUME: Kind = Kind::built_in(&BuiltIn {
     group: "",
     version: "v1",
     kind: "PersistentVolume",
@@ -52,7 +52,7 @@ pub static PERSISTENT_VOLUME: Kind = Kind {
         warns_on_update: |_, _| true,
         ..Hooks::NONE
     },
-};
+});
 
 /// The annotation that marks a binding made by the controller rather than by a user.
 pub const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";

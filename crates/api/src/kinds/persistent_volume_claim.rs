@@ -9,7 +9,7 @@ use super::persistent_volume::fit::{self, CLASS_ANNOTATION};
 use super::persistent_volume::modes::{self, FILESYSTEM};
 use super::persistent_volume::{amount, phase, text_or_unset, warnings};
 use super::read::{carry_over, child, text};
-use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, Storage, Subresource, writable};
+use super::{ALL_VERBS, BuiltIn, Column, Ctx, Hooks, Kind, NameRule, Storage, Subresource, writable};
 use crate::field::Path;
 use crate::quantity::Quantity;
 
@@ -23,7 +23,7 @@ pub(super) use validate::{spec as validate_spec, template as validate_template};
 const TYPE: &str = "io.k8s.api.core.v1.PersistentVolumeClaim";
 
 /// PersistentVolumeClaim of core v1.
-pub static PERSISTENT_VOLUME_CLAIM: Kind = Kind {
+pub static PERSISTENT_VOLUME_CLAIM: Kind = Kind::built_in(&BuiltIn {
     group: "",
     version: "v1",
     kind: "PersistentVolumeClaim",
@@ -52,7 +52,7 @@ pub static PERSISTENT_VOLUME_CLAIM: Kind = Kind {
         warns_on_update: |_, _| true,
         ..Hooks::NONE
     },
-};
+});
 
 /// The annotation set once both the claim and the volume record the binding.
 pub const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";

@@ -10,7 +10,7 @@ use api_views::Pod;
 use jiff::Timestamp;
 
 use super::read::{carry_over, items, owner_uids, text};
-use super::{ALL_VERBS, Ctx, Hooks, Index, Kind, NameRule, OWNER_INDEX, SelectableField, Storage};
+use super::{ALL_VERBS, BuiltIn, Ctx, Hooks, Index, Kind, NameRule, OWNER_INDEX, SelectableField, Storage};
 use crate::field::Errors;
 use crate::{condition, meta};
 
@@ -35,7 +35,7 @@ pub(super) mod validate;
 pub use validate::MIRROR;
 
 /// Core v1 Pod.
-pub static POD: Kind = Kind {
+pub static POD: Kind = Kind::built_in(&BuiltIn {
     group: "",
     version: "v1",
     kind: "Pod",
@@ -72,7 +72,7 @@ pub static POD: Kind = Kind {
         grace: Some(deletion::grace),
         ..Hooks::NONE
     },
-};
+});
 
 /// The OpenAPI type name.
 const TYPE: &str = "io.k8s.api.core.v1.Pod";

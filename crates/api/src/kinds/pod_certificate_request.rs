@@ -8,7 +8,7 @@ use api_views::{Condition, PodCertificateRequest, PodCertificateRequestSpec};
 
 use super::columns::{NAME, pairs};
 use super::read::carry_over;
-use super::{Column, Hooks, Kind, SelectableField, Storage, Subresource, writable};
+use super::{BuiltIn, Column, Hooks, Kind, SelectableField, Storage, Subresource, writable};
 
 pub mod key;
 pub(super) mod spec;
@@ -17,7 +17,7 @@ mod status;
 pub use status::validate_issue_time;
 
 /// PodCertificateRequest of certificates.k8s.io/v1.
-pub static POD_CERTIFICATE_REQUEST: Kind = Kind {
+pub static POD_CERTIFICATE_REQUEST: Kind = Kind::built_in(&BuiltIn {
     group: "certificates.k8s.io",
     kind: KIND,
     list_kind: "PodCertificateRequestList",
@@ -61,8 +61,8 @@ pub static POD_CERTIFICATE_REQUEST: Kind = Kind {
         unconditional_update: false,
         ..Hooks::NONE
     },
-    ..Kind::STORED
-};
+    ..BuiltIn::STORED
+});
 
 const KIND: &str = "PodCertificateRequest";
 

@@ -8,12 +8,12 @@ use jiff::Timestamp;
 use super::columns::{AGE, NAME};
 use super::read::plain;
 use super::workload::{self, SPEC, STATUS, count, not_negative, number, percent};
-use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, writable};
+use super::{ALL_VERBS, BuiltIn, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, writable};
 use crate::field::Errors;
 use crate::{condition, meta, selector};
 
 /// PodDisruptionBudget of policy/v1.
-pub static POD_DISRUPTION_BUDGET: Kind = Kind {
+pub static POD_DISRUPTION_BUDGET: Kind = Kind::built_in(&BuiltIn {
     group: "policy",
     version: "v1",
     kind: "PodDisruptionBudget",
@@ -40,7 +40,7 @@ pub static POD_DISRUPTION_BUDGET: Kind = Kind {
         unconditional_update: false,
         ..Hooks::NONE
     },
-};
+});
 
 const TYPE: &str = "io.k8s.api.policy.v1.PodDisruptionBudget";
 

@@ -7,12 +7,12 @@ use api_json::Value;
 use super::columns::{NAME, NONE};
 use super::pod::{self, template};
 use super::read::{entries, items, text};
-use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use super::{ALL_VERBS, BuiltIn, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
 use crate::field::{Errors, Path};
 use crate::meta;
 
 /// Core v1 PodTemplate.
-pub static POD_TEMPLATE: Kind = Kind {
+pub static POD_TEMPLATE: Kind = Kind::built_in(&BuiltIn {
     group: "",
     version: "v1",
     kind: "PodTemplate",
@@ -45,7 +45,7 @@ pub static POD_TEMPLATE: Kind = Kind {
         warns_on_update: |_, _| true,
         ..Hooks::NONE
     },
-};
+});
 
 fn containers(object: &Value, pointer: &str) -> String {
     let all = items(object, "/template/spec/containers").iter().map(|one| text(one, pointer));

@@ -7,12 +7,12 @@ use jiff::Timestamp;
 
 use super::columns::{AGE, NAME};
 use super::read::{is_true, text};
-use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use super::{ALL_VERBS, BuiltIn, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
 use crate::field::{Errors, Path};
 use crate::meta;
 
 /// scheduling.k8s.io/v1 PriorityClass.
-pub static PRIORITY_CLASS: Kind = Kind {
+pub static PRIORITY_CLASS: Kind = Kind::built_in(&BuiltIn {
     group: "scheduling.k8s.io",
     version: "v1",
     kind: "PriorityClass",
@@ -48,7 +48,7 @@ pub static PRIORITY_CLASS: Kind = Kind {
         Column::text("PreemptionPolicy", "Whether pods in this class may preempt lower-priority pods.", 0, policy),
     ],
     hooks: Hooks { default, prepare_create, prepare_update, validate, validate_update, ..Hooks::NONE },
-};
+});
 
 /// The name prefix reserved for built-in classes.
 const SYSTEM_PREFIX: &str = "system-";

@@ -7,14 +7,14 @@ use api_json::Value;
 
 use super::columns::{AGE, CREATED_AT, NAME};
 use super::read::{items, text};
-use super::{ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use super::{ALL_VERBS, BuiltIn, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
 
 mod check;
 
 const GROUP: &str = "rbac.authorization.k8s.io";
 
 /// Role of rbac.authorization.k8s.io/v1.
-pub static ROLE: Kind = Kind {
+pub static ROLE: Kind = Kind::built_in(&BuiltIn {
     group: GROUP,
     version: "v1",
     kind: "Role",
@@ -33,10 +33,10 @@ pub static ROLE: Kind = Kind {
     indexes: OWNER_INDEXES,
     columns: &[NAME, CREATED_AT],
     hooks: Hooks { validate: check::role, create_on_update: true, ..Hooks::NONE },
-};
+});
 
 /// ClusterRole of rbac.authorization.k8s.io/v1.
-pub static CLUSTER_ROLE: Kind = Kind {
+pub static CLUSTER_ROLE: Kind = Kind::built_in(&BuiltIn {
     group: GROUP,
     version: "v1",
     kind: "ClusterRole",
@@ -55,10 +55,10 @@ pub static CLUSTER_ROLE: Kind = Kind {
     indexes: OWNER_INDEXES,
     columns: &[NAME, CREATED_AT],
     hooks: Hooks { validate: check::cluster_role, create_on_update: true, ..Hooks::NONE },
-};
+});
 
 /// RoleBinding of rbac.authorization.k8s.io/v1.
-pub static ROLE_BINDING: Kind = Kind {
+pub static ROLE_BINDING: Kind = Kind::built_in(&BuiltIn {
     group: GROUP,
     version: "v1",
     kind: "RoleBinding",
@@ -83,10 +83,10 @@ pub static ROLE_BINDING: Kind = Kind {
         create_on_update: true,
         ..Hooks::NONE
     },
-};
+});
 
 /// ClusterRoleBinding of rbac.authorization.k8s.io/v1.
-pub static CLUSTER_ROLE_BINDING: Kind = Kind {
+pub static CLUSTER_ROLE_BINDING: Kind = Kind::built_in(&BuiltIn {
     group: GROUP,
     version: "v1",
     kind: "ClusterRoleBinding",
@@ -111,7 +111,7 @@ pub static CLUSTER_ROLE_BINDING: Kind = Kind {
         create_on_update: true,
         ..Hooks::NONE
     },
-};
+});
 
 const BINDING_COLUMNS: &[Column] = &[
     NAME,

@@ -5,12 +5,13 @@ use api_json::{Value, json};
 use super::columns::{AGE, NAME};
 use super::workload::{self, CONTAINERS, IMAGES, SELECTOR, SPEC, count, fill, not_negative, number, scale};
 use super::{
-    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource, writable,
+    ALL_VERBS, BuiltIn, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource,
+    writable,
 };
 use crate::field::Errors;
 
 /// ReplicaSet of apps/v1.
-pub static REPLICA_SET: Kind = Kind {
+pub static REPLICA_SET: Kind = Kind::built_in(&BuiltIn {
     group: "apps",
     version: "v1",
     kind: "ReplicaSet",
@@ -46,7 +47,7 @@ pub static REPLICA_SET: Kind = Kind {
         warns_on_update: Hooks::spec_changed,
         ..Hooks::NONE
     },
-};
+});
 
 const TYPE: &str = "io.k8s.api.apps.v1.ReplicaSet";
 

@@ -6,11 +6,13 @@ use api_json::Value;
 
 use super::replica_set::{COLUMNS, prepare_create, validate_status};
 use super::workload::{self, SPEC, fill, not_negative, scale};
-use super::{ALL_VERBS, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource, writable};
+use super::{
+    ALL_VERBS, BuiltIn, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource, writable,
+};
 use crate::field::Errors;
 
 /// Core v1 ReplicationController.
-pub static REPLICATION_CONTROLLER: Kind = Kind {
+pub static REPLICATION_CONTROLLER: Kind = Kind::built_in(&BuiltIn {
     group: "",
     version: "v1",
     kind: KIND,
@@ -44,7 +46,7 @@ pub static REPLICATION_CONTROLLER: Kind = Kind {
         warns_on_update: Hooks::spec_changed,
         ..Hooks::NONE
     },
-};
+});
 
 const KIND: &str = "ReplicationController";
 

@@ -6,7 +6,7 @@ use api_json::{Value, json};
 
 use super::columns::{AGE, NAME};
 use super::read::{carry_over, items, owner_uids, text};
-use super::{Column, Ctx, Hooks, Index, Kind, OWNER_INDEX, Storage, Subresource, writable};
+use super::{BuiltIn, Column, Ctx, Hooks, Index, Kind, OWNER_INDEX, Storage, Subresource, writable};
 use crate::field::{Errors, Path};
 use crate::meta;
 
@@ -16,7 +16,7 @@ mod status;
 use spec::spec;
 
 /// ResourceClaim of resource.k8s.io/v1.
-pub static RESOURCE_CLAIM: Kind = Kind {
+pub static RESOURCE_CLAIM: Kind = Kind::built_in(&BuiltIn {
     group: "resource.k8s.io",
     kind: "ResourceClaim",
     list_kind: "ResourceClaimList",
@@ -51,11 +51,11 @@ pub static RESOURCE_CLAIM: Kind = Kind {
         validate_subresource: Some(|_, new, old, errors| status::validate(new, old, errors)),
         ..Hooks::NONE
     },
-    ..Kind::STORED
-};
+    ..BuiltIn::STORED
+});
 
 /// ResourceClaimTemplate of resource.k8s.io/v1.
-pub static RESOURCE_CLAIM_TEMPLATE: Kind = Kind {
+pub static RESOURCE_CLAIM_TEMPLATE: Kind = Kind::built_in(&BuiltIn {
     group: "resource.k8s.io",
     kind: "ResourceClaimTemplate",
     list_kind: "ResourceClaimTemplateList",
@@ -80,8 +80,8 @@ pub static RESOURCE_CLAIM_TEMPLATE: Kind = Kind {
         validate_update: keep_spec,
         ..Hooks::NONE
     },
-    ..Kind::STORED
-};
+    ..BuiltIn::STORED
+});
 
 /// The finalizer that protects an allocated claim from deletion.
 pub const FINALIZER: &str = "resource.kubernetes.io/delete-protection";
@@ -188,9 +188,9 @@ mod tests {
     fn requests_devices_of_a_class() {
         let check = |request: Value, expect: &[&str]| {
             let mut claim = json!({ "spec": { "devices": { "requests": [request] } } });
-            (RESOURCE_CLAIM.hooks.default)(&mut claim);
+            (RESOURCE_CLAIM.hooks().default)(&mut claim);
             let mut errors = Errors::new();
-            (RESOURCE_CLAIM.hooks.validate)(&claim, &mut errors);
+            (RESOURCE_CLAIM.hooks().validate)(&claim, &mut errors);
             let messages: Vec<String> = errors.0.iter().map(|error| error.field.clone()).collect();
             assert_eq!(messages, expect, "{claim}");
         };

@@ -9,12 +9,12 @@ use api_json::Value;
 use super::columns::{AGE, NAME};
 use super::pod::validate::resources;
 use super::read::{carry_over, entries, items, text};
-use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, writable};
+use super::{ALL_VERBS, BuiltIn, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, writable};
 use crate::field::{Errors, Path};
 use crate::quota::{CONFLICTING, SCOPES, Scope, scope_fits};
 
 /// Core v1 ResourceQuota.
-pub static RESOURCE_QUOTA: Kind = Kind {
+pub static RESOURCE_QUOTA: Kind = Kind::built_in(&BuiltIn {
     group: "",
     version: "v1",
     kind: "ResourceQuota",
@@ -45,7 +45,7 @@ pub static RESOURCE_QUOTA: Kind = Kind {
         validate_subresource: Some(validate_status),
         ..Hooks::NONE
     },
-};
+});
 
 const TYPE: &str = "io.k8s.api.core.v1.ResourceQuota";
 
@@ -247,7 +247,8 @@ mod tests {
             "hard": { "pods": "3", "limits.cpu": "2", "cpu": "1" }, "used": { "pods": "1", "cpu": "500m" }
         } });
         let now = Timestamp::UNIX_EPOCH;
-        let cells: Vec<Value> = RESOURCE_QUOTA.columns[1..3].iter().map(|column| (column.cell)(&quota, now)).collect();
+        let cells: Vec<Value> =
+            RESOURCE_QUOTA.columns()[1..3].iter().map(|column| (column.cell)(&quota, now)).collect();
         assert_eq!(cells, ["cpu: 500m/1, pods: 1/3", "limits.cpu: 0/2"]);
     }
 

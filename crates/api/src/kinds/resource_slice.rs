@@ -12,7 +12,7 @@ use super::pod::validate::scheduling::node_selector;
 use super::read::owner_uids;
 use super::resource_claim::POOL_INDEX;
 use super::workload::prepare_update;
-use super::{Column, Ctx, Hooks, Index, Kind, OWNER_INDEX, SelectableField, Storage};
+use super::{BuiltIn, Column, Ctx, Hooks, Index, Kind, OWNER_INDEX, SelectableField, Storage};
 use crate::field::{Errors, Path};
 use crate::{meta, names};
 
@@ -20,7 +20,7 @@ mod device;
 mod policy;
 
 /// ResourceSlice of resource.k8s.io/v1.
-pub static RESOURCE_SLICE: Kind = Kind {
+pub static RESOURCE_SLICE: Kind = Kind::built_in(&BuiltIn {
     group: "resource.k8s.io",
     kind: "ResourceSlice",
     list_kind: "ResourceSliceList",
@@ -61,8 +61,8 @@ pub static RESOURCE_SLICE: Kind = Kind {
         validate_update,
         ..Hooks::NONE
     },
-    ..Kind::STORED
-};
+    ..BuiltIn::STORED
+});
 
 const SPEC: Path<'static> = Path::new("spec");
 

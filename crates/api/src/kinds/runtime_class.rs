@@ -9,12 +9,12 @@ use super::columns::{AGE, NAME};
 use super::pod::validate::resources::{amounts, container_name};
 use super::pod::validate::scheduling::tolerations;
 use super::read::{entries, items, text, unchanged_fields};
-use super::{Column, Hooks, Kind, Storage};
+use super::{BuiltIn, Column, Hooks, Kind, Storage};
 use crate::field::{Errors, Path};
 use crate::{names, object_meta};
 
 /// RuntimeClass of node.k8s.io/v1.
-pub static RUNTIME_CLASS: Kind = Kind {
+pub static RUNTIME_CLASS: Kind = Kind::built_in(&BuiltIn {
     group: "node.k8s.io",
     kind: "RuntimeClass",
     list_kind: "RuntimeClassList",
@@ -34,8 +34,8 @@ pub static RUNTIME_CLASS: Kind = Kind {
         unconditional_update: false,
         ..Hooks::NONE
     },
-    ..Kind::STORED
-};
+    ..BuiltIn::STORED
+});
 
 fn validate(class: &Value, errors: &mut Errors) {
     let handler = text(class, "/handler");

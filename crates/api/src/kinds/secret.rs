@@ -7,12 +7,12 @@ use base64::engine::general_purpose::STANDARD;
 use super::columns::{AGE, NAME};
 use super::config_map::DATA_MAX;
 use super::read::{base64_length, child, entries, immutable_fields, text};
-use super::{ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage};
+use super::{ALL_VERBS, BuiltIn, Column, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage};
 use crate::field::{Errors, Path};
 use crate::{meta, names};
 
 /// Core v1 Secret.
-pub static SECRET: Kind = Kind {
+pub static SECRET: Kind = Kind::built_in(&BuiltIn {
     group: "",
     version: "v1",
     kind: "Secret",
@@ -31,7 +31,7 @@ pub static SECRET: Kind = Kind {
     indexes: OWNER_INDEXES,
     columns: &[NAME, TYPE, DATA, AGE],
     hooks: Hooks { default, validate, validate_update, ..Hooks::NONE },
-};
+});
 
 const TYPE: Column = Column::text("Type", "The type of the Secret.", 0, |object, _| text(object, "/type").into());
 const DATA: Column =

@@ -2,10 +2,10 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/authentication-resources/self-subject-review-v1/>.
 
-use super::{CREATE, Hooks, Kind, NameRule, columns};
+use super::{BuiltIn, CREATE, Hooks, Kind, NameRule, columns};
 
 /// SelfSubjectReview of authentication.k8s.io/v1.
-pub static SELF_SUBJECT_REVIEW: Kind = Kind {
+pub static SELF_SUBJECT_REVIEW: Kind = Kind::built_in(&BuiltIn {
     group: "authentication.k8s.io",
     version: "v1",
     kind: "SelfSubjectReview",
@@ -24,4 +24,4 @@ pub static SELF_SUBJECT_REVIEW: Kind = Kind {
     indexes: &[],
     columns: columns::DEFAULT,
     hooks: Hooks::NONE,
-};
+});

@@ -129,13 +129,13 @@ pub const KINDS: &[&Kind] = &[
 /// Returns the kind served at `/apis/<group>/<version>/<plural>` (core group: `/api/<version>/<plural>`).
 #[must_use]
 pub fn by_resource(group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
-    KINDS.iter().find(|entry| entry.plural == plural && entry.group == group && entry.version == version).copied()
+    KINDS.iter().find(|entry| entry.plural() == plural && entry.group() == group && entry.version() == version).copied()
 }
 
 /// Looks up a kind by an object's `apiVersion` and `kind`.
 #[must_use]
 pub fn by_kind(group: &str, version: &str, kind: &str) -> Option<&'static Kind> {
-    KINDS.iter().find(|entry| entry.kind == kind && entry.group == group && entry.version == version).copied()
+    KINDS.iter().find(|entry| entry.kind() == kind && entry.group() == group && entry.version() == version).copied()
 }
 
 /// Looks up a group by name.

@@ -3,7 +3,9 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/service-resources/service-v1/>.
 
-use super::{ALL_VERBS, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource, writable};
+use super::{
+    ALL_VERBS, BuiltIn, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource, writable,
+};
 
 mod columns;
 mod default;
@@ -15,7 +17,7 @@ mod validate;
 mod warnings;
 
 /// Core v1 Service.
-pub static SERVICE: Kind = Kind {
+pub static SERVICE: Kind = Kind::built_in(&BuiltIn {
     group: "",
     version: "v1",
     kind: "Service",
@@ -55,7 +57,7 @@ pub static SERVICE: Kind = Kind {
         create_on_update: true,
         ..Hooks::NONE
     },
-};
+});
 
 const STATUS: Subresource = Subresource::status("Service", "io.k8s.api.core.v1.Service", writable::STATUS_AND_METADATA);
 

@@ -4,10 +4,10 @@
 use api_json::Value;
 
 use super::columns::{AGE, NAME};
-use super::{ALL_VERBS, CREATE, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, writable};
+use super::{ALL_VERBS, BuiltIn, CREATE, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, writable};
 
 /// Core v1 ServiceAccount.
-pub static SERVICE_ACCOUNT: Kind = Kind {
+pub static SERVICE_ACCOUNT: Kind = Kind::built_in(&BuiltIn {
     group: "",
     version: "v1",
     kind: "ServiceAccount",
@@ -30,7 +30,7 @@ pub static SERVICE_ACCOUNT: Kind = Kind {
         prepare_update: |account, _| keep_secret_names(account),
         ..Hooks::NONE
     },
-};
+});
 
 const TOKEN: Subresource = Subresource {
     name: "token",

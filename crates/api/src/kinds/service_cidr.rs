@@ -7,12 +7,12 @@ use api_json::{Value, json};
 use super::columns::{AGE, NAME};
 use super::read::{carry_over, items};
 use super::service::fields::strings;
-use super::{ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, writable};
+use super::{ALL_VERBS, BuiltIn, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, writable};
 use crate::field::{Errors, Path};
 use crate::{condition, meta};
 
 /// ServiceCIDR of networking.k8s.io/v1.
-pub static SERVICE_CIDR: Kind = Kind {
+pub static SERVICE_CIDR: Kind = Kind::built_in(&BuiltIn {
     group: "networking.k8s.io",
     version: "v1",
     kind: "ServiceCIDR",
@@ -31,7 +31,7 @@ pub static SERVICE_CIDR: Kind = Kind {
     indexes: OWNER_INDEXES,
     columns: &[NAME, CIDRS, AGE],
     hooks: Hooks { prepare_create, prepare_update, validate, validate_update, ..Hooks::NONE },
-};
+});
 
 /// The finalizer that blocks deletion while Services use IPs from the range.
 pub const PROTECTION: &str = "networking.k8s.io/service-cidr-finalizer";

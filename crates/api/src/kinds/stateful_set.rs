@@ -9,14 +9,14 @@ use super::columns::{AGE, NAME};
 use super::read::child;
 use super::workload::{self, CONTAINERS, IMAGES, fill, percent, scale};
 use super::{
-    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, persistent_volume_claim,
-    writable,
+    ALL_VERBS, BuiltIn, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource,
+    persistent_volume_claim, writable,
 };
 
 mod validate;
 
 /// StatefulSet of apps/v1.
-pub static STATEFUL_SET: Kind = Kind {
+pub static STATEFUL_SET: Kind = Kind::built_in(&BuiltIn {
     group: "apps",
     version: "v1",
     kind: KIND,
@@ -47,7 +47,7 @@ pub static STATEFUL_SET: Kind = Kind {
         warns_on_update: Hooks::spec_changed,
         ..Hooks::NONE
     },
-};
+});
 
 const KIND: &str = "StatefulSet";
 

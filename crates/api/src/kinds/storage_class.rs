@@ -10,14 +10,14 @@ use api_json::Value;
 use super::columns::{AGE, NAME};
 use super::pod::warnings::RENAMED;
 use super::read::{is_true, items, text};
-use super::{ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use super::{ALL_VERBS, BuiltIn, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
 use crate::field::Path;
 use crate::meta;
 
 pub(super) mod validate;
 
 /// StorageClass of storage.k8s.io/v1.
-pub static STORAGE_CLASS: Kind = Kind {
+pub static STORAGE_CLASS: Kind = Kind::built_in(&BuiltIn {
     group: "storage.k8s.io",
     version: "v1",
     kind: "StorageClass",
@@ -43,7 +43,7 @@ pub static STORAGE_CLASS: Kind = Kind {
         warns_on_update: |_, _| true,
         ..Hooks::NONE
     },
-};
+});
 
 /// The annotation that marks the default class.
 pub const DEFAULT_ANNOTATION: &str = "storageclass.kubernetes.io/is-default-class";

@@ -8,12 +8,12 @@ use api_views::StorageVersionMigration;
 use super::columns::NAME;
 use super::read::carry_over;
 use super::workload::{SPEC, STATUS};
-use super::{Column, Hooks, Kind, Storage, Subresource, writable};
+use super::{BuiltIn, Column, Hooks, Kind, Storage, Subresource, writable};
 use crate::field::Errors;
 use crate::{condition, names};
 
 /// StorageVersionMigration of storagemigration.k8s.io/v1.
-pub static STORAGE_VERSION_MIGRATION: Kind = Kind {
+pub static STORAGE_VERSION_MIGRATION: Kind = Kind::built_in(&BuiltIn {
     group: "storagemigration.k8s.io",
     kind: KIND,
     list_kind: "StorageVersionMigrationList",
@@ -41,8 +41,8 @@ pub static STORAGE_VERSION_MIGRATION: Kind = Kind {
         unconditional_update: false,
         ..Hooks::NONE
     },
-    ..Kind::STORED
-};
+    ..BuiltIn::STORED
+});
 
 /// The condition of the one migration that is rewriting a resource.
 pub const RUNNING: &str = "Running";

@@ -7,23 +7,23 @@ use super::*;
 #[test]
 fn every_kind_has_a_group_and_unique_names() {
     for row in KINDS {
-        let group = group(row.group).expect("group is listed");
-        assert!(group.versions.contains(&row.version), "{} {}", row.group, row.version);
-        let found = by_resource(row.group, row.version, row.plural).expect("found by resource");
-        assert!(std::ptr::eq(found, *row), "{}", row.plural);
-        assert!(std::ptr::eq(by_kind(row.group, row.version, row.kind).expect("found by kind"), *row));
-        assert!(row.verbs.is_sorted(), "{}", row.plural);
+        let group = group(row.group()).expect("group is listed");
+        assert!(group.versions.contains(&row.version()), "{} {}", row.group(), row.version());
+        let found = by_resource(row.group(), row.version(), row.plural()).expect("found by resource");
+        assert!(found.is(row), "{}", row.plural());
+        assert!(by_kind(row.group(), row.version(), row.kind()).expect("found by kind").is(row));
+        assert!(row.verbs().is_sorted(), "{}", row.plural());
     }
 }
 
 #[test]
 fn versions_share_prefix_only_with_storage_version() {
-    for row in KINDS.iter().filter(|row| row.storage.is_some()) {
-        let prefix = |row: &Kind| row.storage.as_ref().map(|storage| storage.prefix);
+    for row in KINDS.iter().filter(|row| row.is_stored()) {
+        let prefix = |row: &'static Kind| row.storage_prefix();
         let stored = row.stored();
         assert_eq!(prefix(row), prefix(stored));
         let sharing = KINDS.iter().filter(|other| prefix(other) == prefix(row));
-        assert!(sharing.clone().all(|other| std::ptr::eq(other.stored(), stored)), "{}", row.plural);
+        assert!(sharing.clone().all(|other| other.stored().is(stored)), "{}", row.plural());
     }
 }
 
@@ -53,16 +53,16 @@ fn human_durations_match_kubectl() {
 }
 
 fn validate(kind: &Kind, mut object: Value, expect: &[&str]) {
-    (kind.hooks.default)(&mut object);
+    (kind.hooks().default)(&mut object);
     let mut errors = Errors::new();
-    (kind.hooks.validate)(&object, &mut errors);
+    (kind.hooks().validate)(&object, &mut errors);
     let got: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
     assert_eq!(got, expect, "{object}");
 }
 
 fn update(kind: &Kind, old: Value, new: Value, expect: &[&str]) {
     let mut errors = Errors::new();
-    (kind.hooks.validate_update)(&new, &old, &mut errors);
+    (kind.hooks().validate_update)(&new, &old, &mut errors);
     let got: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
     assert_eq!(got, expect, "{new}");
 }
@@ -100,7 +100,7 @@ fn validates_config_map_keys_and_size() {
 fn secrets_require_keys_of_their_type() {
     let kind = &secret::SECRET;
     let mut object = json!({ "stringData": { "a": "hi" } });
-    (kind.hooks.default)(&mut object);
+    (kind.hooks().default)(&mut object);
     assert_eq!(object, json!({ "type": "Opaque", "data": { "a": "aGk=" } }));
 
     validate(
@@ -166,7 +166,7 @@ fn new_namespace_is_active_with_finalizer() {
     let kind = &namespace::NAMESPACE;
     let now = Timestamp::UNIX_EPOCH;
     let mut object = json!({ "metadata": { "name": "a" }, "status": { "phase": "Odd" } });
-    (kind.hooks.prepare_create)(&mut object, &Ctx { now });
+    (kind.hooks().prepare_create)(&mut object, &Ctx { now });
     assert_eq!(
         object,
         json!({ "metadata": { "name": "a", "labels": { "kubernetes.io/metadata.name": "a" } },
@@ -221,11 +221,11 @@ fn validates_leases_and_keeps_coordinated_fields() {
 
     let now = "2026-01-01T00:10:00Z".parse().expect("a time");
     let mut made = lease("OldestEmulationVersion");
-    (kind.hooks.prepare_create)(&mut made, &Ctx { now });
+    (kind.hooks().prepare_create)(&mut made, &Ctx { now });
     assert_eq!(made, json!({ "spec": {} }));
 
     let mut changed = lease("example.com/mine");
-    (kind.hooks.prepare_update)(&mut changed, &lease("OldestEmulationVersion"));
+    (kind.hooks().prepare_update)(&mut changed, &lease("OldestEmulationVersion"));
     assert_eq!(changed, lease("example.com/mine"));
 }
 
@@ -256,7 +256,7 @@ fn events_serialize_unset_times() {
 fn table_matches_kubectl() {
     let check = |kind: &Kind, object: Value, expect: Value| {
         let now = "2026-01-01T00:10:00Z".parse().expect("a time");
-        let cells: Vec<Value> = kind.columns.iter().map(|column| (column.cell)(&object, now)).collect();
+        let cells: Vec<Value> = kind.columns().iter().map(|column| (column.cell)(&object, now)).collect();
         assert_eq!(Value::from(cells), expect);
     };
 
@@ -304,8 +304,8 @@ fn table_matches_kubectl() {
 #[test]
 fn columns_match_upstream() {
     let check = |kind: &Kind, expect: &[(&str, &str)]| {
-        let columns: Vec<(&str, &str)> = kind.columns.iter().map(|column| (column.name, column.r#type)).collect();
-        assert_eq!(columns, expect, "{}", kind.kind);
+        let columns: Vec<(&str, &str)> = kind.columns().iter().map(|column| (column.name, column.r#type)).collect();
+        assert_eq!(columns, expect, "{}", kind.kind());
     };
 
     let created = &[("Name", "string"), ("Created At", "date")];
@@ -350,7 +350,7 @@ fn validates_status_written_by_other_controllers() {
     for (kind, status, field) in rows {
         let mut found = rejected_fields(kind, json!({ "status": status }));
         found.retain(|field| field.starts_with("status"));
-        assert_eq!(found, [format!("status.{field}")], "{}", kind.kind);
+        assert_eq!(found, [format!("status.{field}")], "{}", kind.kind());
     }
 }
 
@@ -365,7 +365,7 @@ fn device_attribute_may_be_an_empty_string() {
 #[test]
 fn limit_range_without_a_name_is_named_after_its_uid() {
     let mut range = json!({ "metadata": { "uid": "u" } });
-    (limit_range::LIMIT_RANGE.hooks.prepare_create)(&mut range, &Ctx { now: Timestamp::UNIX_EPOCH });
+    (limit_range::LIMIT_RANGE.hooks().prepare_create)(&mut range, &Ctx { now: Timestamp::UNIX_EPOCH });
     assert_eq!(meta::name(&range), "u");
 }
 
@@ -373,7 +373,7 @@ fn limit_range_without_a_name_is_named_after_its_uid() {
 fn rejects_invalid_annotations_and_inline_volumes() {
     let check = |kind: &Kind, object: Value, expected: &[&str]| {
         let mut errors = Errors::new();
-        (kind.hooks.validate_ratcheted)(&object, &mut errors);
+        (kind.hooks().validate_ratcheted)(&object, &mut errors);
         assert_eq!(errors.0.iter().map(|error| error.field.as_str()).collect::<Vec<_>>(), expected, "{object}");
     };
     let annotated = |key: &str, value: &str| json!({ "metadata": { "annotations": { key: value } } });

@@ -2,10 +2,10 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/authentication-resources/token-review-v1/>.
 
-use super::{CREATE, Hooks, Kind, NameRule, columns};
+use super::{BuiltIn, CREATE, Hooks, Kind, NameRule, columns};
 
 /// TokenReview of authentication.k8s.io/v1.
-pub static TOKEN_REVIEW: Kind = Kind {
+pub static TOKEN_REVIEW: Kind = Kind::built_in(&BuiltIn {
     group: "authentication.k8s.io",
     version: "v1",
     kind: "TokenReview",
@@ -24,4 +24,4 @@ pub static TOKEN_REVIEW: Kind = Kind {
     indexes: &[],
     columns: columns::DEFAULT,
     hooks: Hooks::NONE,
-};
+});

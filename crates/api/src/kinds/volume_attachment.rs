@@ -7,12 +7,12 @@ use api_json::Value;
 use super::columns::{AGE, NAME};
 use super::pod::validate::remote::driver;
 use super::read::{carry_over, entries, is_true, owner_uids, text, unchanged_fields};
-use super::{Column, Ctx, Hooks, Index, Kind, OWNER_INDEX, Storage, Subresource, writable};
+use super::{BuiltIn, Column, Ctx, Hooks, Index, Kind, OWNER_INDEX, Storage, Subresource, writable};
 use crate::field::{Errors, Path};
 use crate::names;
 
 /// VolumeAttachment of storage.k8s.io/v1.
-pub static VOLUME_ATTACHMENT: Kind = Kind {
+pub static VOLUME_ATTACHMENT: Kind = Kind::built_in(&BuiltIn {
     group: "storage.k8s.io",
     kind: "VolumeAttachment",
     list_kind: "VolumeAttachmentList",
@@ -61,8 +61,8 @@ pub static VOLUME_ATTACHMENT: Kind = Kind {
         unconditional_update: false,
         ..Hooks::NONE
     },
-    ..Kind::STORED
-};
+    ..BuiltIn::STORED
+});
 
 /// The index by PersistentVolume name.
 pub const BY_VOLUME: &str = "volume";

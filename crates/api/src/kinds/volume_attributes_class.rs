@@ -7,11 +7,11 @@ use api_json::Value;
 use super::columns::{AGE, NAME};
 use super::read::{entries, text};
 use super::storage_class::validate::{parameters, provisioner};
-use super::{Column, Hooks, Kind, Storage};
+use super::{BuiltIn, Column, Hooks, Kind, Storage};
 use crate::field::{Errors, Path};
 
 /// VolumeAttributesClass of storage.k8s.io/v1.
-pub static VOLUME_ATTRIBUTES_CLASS: Kind = Kind {
+pub static VOLUME_ATTRIBUTES_CLASS: Kind = Kind::built_in(&BuiltIn {
     group: "storage.k8s.io",
     kind: "VolumeAttributesClass",
     list_kind: "VolumeAttributesClassList",
@@ -28,8 +28,8 @@ pub static VOLUME_ATTRIBUTES_CLASS: Kind = Kind {
         AGE,
     ],
     hooks: Hooks { validate, validate_update, ..Hooks::NONE },
-    ..Kind::STORED
-};
+    ..BuiltIn::STORED
+});
 
 /// The finalizer that blocks deletion while volumes or claims use the class.
 pub const PROTECTION: &str = "kubernetes.io/vac-protection";

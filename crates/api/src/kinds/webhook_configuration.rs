@@ -9,7 +9,7 @@ use api_json::{Value, json};
 use super::columns::{AGE, NAME};
 use super::read::{items, text};
 use super::workload::number;
-use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use super::{ALL_VERBS, BuiltIn, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
 use crate::expression::{self};
 use crate::field::{Errors, Path};
 use crate::{meta, names, selector};
@@ -17,7 +17,7 @@ use crate::{meta, names, selector};
 pub(crate) mod parts;
 
 /// MutatingWebhookConfiguration of admissionregistration.k8s.io/v1.
-pub static MUTATING: Kind = Kind {
+pub static MUTATING: Kind = Kind::built_in(&BuiltIn {
     group: GROUP,
     version: "v1",
     kind: "MutatingWebhookConfiguration",
@@ -36,10 +36,10 @@ pub static MUTATING: Kind = Kind {
     indexes: OWNER_INDEXES,
     columns: COLUMNS,
     hooks: HOOKS,
-};
+});
 
 /// ValidatingWebhookConfiguration of admissionregistration.k8s.io/v1.
-pub static VALIDATING: Kind = Kind {
+pub static VALIDATING: Kind = Kind::built_in(&BuiltIn {
     group: GROUP,
     version: "v1",
     kind: "ValidatingWebhookConfiguration",
@@ -58,7 +58,7 @@ pub static VALIDATING: Kind = Kind {
     indexes: OWNER_INDEXES,
     columns: COLUMNS,
     hooks: HOOKS,
-};
+});
 
 /// The API group. Its resources bypass webhooks, so that a broken webhook cannot block its own repair.
 pub const GROUP: &str = "admissionregistration.k8s.io";
@@ -80,7 +80,7 @@ const HOOKS: Hooks = Hooks {
 const TIMEOUT_MAX: i64 = 30;
 
 fn default(object: &mut Value) {
-    let mutates = meta::kind(object) == MUTATING.kind;
+    let mutates = meta::kind(object) == MUTATING.kind();
     for webhook in object.get_mut("webhooks").and_then(Value::as_array_mut).into_iter().flatten() {
         let Some(fields) = webhook.as_object_mut() else { continue };
 

@@ -38,7 +38,7 @@ pub(super) const fn number(
     name: &'static str,
     description: &'static str,
     cell: fn(&Value, jiff::Timestamp) -> Value,
-) -> Column {
+) -> Column<'static> {
     Column { r#type: "integer", ..Column::text(name, description, 0, cell) }
 }
 

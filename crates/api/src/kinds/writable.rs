@@ -9,35 +9,41 @@ use super::read::carry_over;
 
 /// The fields that a subresource may change, as JSON pointers. In a list, `*` stands for each item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Writable(pub &'static [&'static str]);
+pub struct Writable<'a> {
+    fixed: &'static [&'static str],
+    /// The field that a CRD names.
+    custom: Option<&'a str>,
+}
 
 /// For a subresource whose body is not written to the object, such as `exec` or `eviction`.
-pub const NOTHING: Writable = Writable(&[]);
+pub const NOTHING: Writable = Writable::of(&[]);
 
 /// `status` of custom resources, FlowSchemas and PriorityLevelConfigurations.
-pub const STATUS_ONLY: Writable = Writable(&["/status"]);
+pub const STATUS_ONLY: Writable = Writable::of(&["/status"]);
 
 /// `status` of ResourceClaims, ServiceCIDRs, ValidatingAdmissionPolicies and VolumeAttachments.
-pub const STATUS: Writable = Writable(&["/status", GENERATE_NAME, GRACE_PERIOD]);
+pub const STATUS: Writable = Writable::of(&["/status", GENERATE_NAME, GRACE_PERIOD]);
 
 /// `apiservices/status`.
-pub const API_SERVICE_STATUS: Writable = Writable(&["/status", GENERATE_NAME, GRACE_PERIOD, DELETION_TIME]);
+pub const API_SERVICE_STATUS: Writable = Writable::of(&["/status", GENERATE_NAME, GRACE_PERIOD, DELETION_TIME]);
 
 /// `status` of the kinds that have no other entry here.
-pub const STATUS_AND_METADATA: Writable = Writable(&["/status", "/metadata"]);
+pub const STATUS_AND_METADATA: Writable = Writable::of(&["/status", "/metadata"]);
 
 /// `deployments/status`, which cannot change labels.
 pub const DEPLOYMENT_STATUS: Writable =
-    Writable(&["/status", ANNOTATIONS, FINALIZERS, OWNERS, GENERATE_NAME, GRACE_PERIOD, DELETION_TIME]);
+    Writable::of(&["/status", ANNOTATIONS, FINALIZERS, OWNERS, GENERATE_NAME, GRACE_PERIOD, DELETION_TIME]);
 
 /// `pods/status`, which cannot change owners.
-pub const POD_STATUS: Writable = Writable(&["/status", LABELS, ANNOTATIONS, FINALIZERS, GENERATE_NAME, GRACE_PERIOD]);
+pub const POD_STATUS: Writable =
+    Writable::of(&["/status", LABELS, ANNOTATIONS, FINALIZERS, GENERATE_NAME, GRACE_PERIOD]);
 
 /// `pods/ephemeralcontainers`.
-pub const POD_EPHEMERAL_CONTAINERS: Writable = Writable(&["/spec/ephemeralContainers", GENERATE_NAME, GRACE_PERIOD]);
+pub const POD_EPHEMERAL_CONTAINERS: Writable =
+    Writable::of(&["/spec/ephemeralContainers", GENERATE_NAME, GRACE_PERIOD]);
 
 /// `pods/resize`.
-pub const POD_RESIZE: Writable = Writable(&[
+pub const POD_RESIZE: Writable = Writable::of(&[
     "/spec/resources",
     "/spec/containers/*/resources",
     "/spec/containers/*/resizePolicy",
@@ -49,16 +55,16 @@ pub const POD_RESIZE: Writable = Writable(&[
 
 /// `pods/binding`.
 pub const POD_BINDING: Writable =
-    Writable(&["/spec/nodeName", "/status/conditions", "/status/nominatedNodeName", LABELS, ANNOTATIONS]);
+    Writable::of(&["/spec/nodeName", "/status/conditions", "/status/nominatedNodeName", LABELS, ANNOTATIONS]);
 
 /// `namespaces/finalize`.
-pub const NAMESPACE_FINALIZE: Writable = Writable(&["/spec", "/metadata"]);
+pub const NAMESPACE_FINALIZE: Writable = Writable::of(&["/spec", "/metadata"]);
 
 /// `certificatesigningrequests/approval`.
-pub const CSR_APPROVAL: Writable = Writable(&["/status/conditions", "/metadata"]);
+pub const CSR_APPROVAL: Writable = Writable::of(&["/status/conditions", "/metadata"]);
 
 /// `scale` of built-in kinds. A CRD names its own field.
-pub const SCALE: Writable = Writable(&["/spec/replicas"]);
+pub const SCALE: Writable = Writable::of(&["/spec/replicas"]);
 
 const LABELS: &str = "/metadata/labels";
 const ANNOTATIONS: &str = "/metadata/annotations";
@@ -79,11 +85,23 @@ const MANAGED_FIELDS: &str = "/metadata/managedFields";
 /// The pointer segment for each item of a list.
 pub(crate) const EACH_ITEM: &str = "*";
 
-impl Writable {
+impl<'a> Writable<'a> {
+    const fn of(fixed: &'static [&'static str]) -> Self {
+        Self { fixed, custom: None }
+    }
+
+    pub(crate) const fn only(pointer: &'a str) -> Self {
+        Self { fixed: &[], custom: Some(pointer) }
+    }
+
+    pub(crate) fn pointers(self) -> impl Iterator<Item = &'a str> {
+        self.fixed.iter().copied().chain(self.custom)
+    }
+
     /// Resets every field of `new` that is not writable to its value in `old`.
     pub fn restrict(self, new: &mut Value, old: &Value) {
         let requested = std::mem::replace(new, old.clone());
-        for pointer in self.0.iter().copied().chain([MANAGED_FIELDS]) {
+        for pointer in self.pointers().chain([MANAGED_FIELDS]) {
             let path: Vec<&str> = pointer.split('/').skip(1).collect();
             copy(new, &requested, &path);
         }

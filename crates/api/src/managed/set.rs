@@ -160,7 +160,7 @@ impl Set {
     pub fn within(self, scope: Scope) -> Self {
         match scope {
             Scope::Except(fields) => self.without_fields(fields),
-            Scope::Only(writable) => self.along(writable.0),
+            Scope::Only(writable) => self.along(&writable.pointers().collect::<Vec<_>>()),
         }
     }
 

@@ -3,8 +3,8 @@
 use super::*;
 use crate::type_info;
 
-fn config_map() -> &'static Type {
-    type_info::of_kind("", "v1", "ConfigMap").expect("built in")
+fn config_map() -> Cursor<'static> {
+    type_info::of_kind("", "v1", "ConfigMap").expect("built in").into()
 }
 
 const fn writer(manager: &'static str, time: &'static str) -> Writer<'static> {
@@ -45,7 +45,7 @@ fn written_zero_values_are_unowned() {
     ] {
         let ty = type_info::of_kind(group, "v1", kind).expect("built in");
         crate::default::apply(&mut object, ty);
-        update(None, &mut object, ty, &writer("kubectl", "t1"));
+        update(None, &mut object, ty.into(), &writer("kubectl", "t1"));
         assert!(object.pointer(zero).is_some(), "{object}");
         assert_eq!(fields(&object, "kubectl"), owned, "{kind}");
     }
@@ -54,7 +54,7 @@ fn written_zero_values_are_unowned() {
 /// Structs that upstream holds by value exist before any manager writes to them.
 #[test]
 fn by_value_structs_are_unowned() {
-    let ty = type_info::of_kind("apps", "v1", "Deployment").expect("built in");
+    let ty = type_info::of_kind("apps", "v1", "Deployment").expect("built in").into();
     let template = json!({ "metadata": { "labels": { "a": "b" } }, "spec": { "containers": [{ "name": "c", "resources": { "limits": { "cpu": "1" } } }] } });
     let strategy = json!({ "rollingUpdate": { "maxSurge": 1 }, "type": "RollingUpdate" });
     let mut made = json!({ "metadata": { "name": "d" }, "spec": { "strategy": strategy, "template": template } });
@@ -91,7 +91,7 @@ fn identical_write_changes_nothing() {
 
 #[test]
 fn a_status_write_owns_only_status() {
-    let node = type_info::of_kind("", "v1", "Node").expect("built in");
+    let node = type_info::of_kind("", "v1", "Node").expect("built in").into();
     let mut live = json!({"metadata": {"name": "n"}, "spec": {"unschedulable": true}});
     update(None, &mut live, node, &writer("creator", "t2"));
 

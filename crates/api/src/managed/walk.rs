@@ -9,8 +9,7 @@ use api_json::{Map, Value};
 
 use super::set::Entry;
 use super::{Scope, Set};
-use crate::schema::{Kind, Node};
-use crate::type_info::Shape;
+use crate::schema::{Cursor, Structure};
 
 /// The fields affected by a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,17 +36,17 @@ impl Changes {
 
 /// Returns the set of fields that a configuration specifies.
 #[must_use]
-pub fn fields_of(value: &Value, node: Node) -> Set {
+pub fn fields_of(value: &Value, node: Cursor<'_>) -> Set {
     collect(value, node).below
 }
 
 /// Returns the fields that a value sets. A scalar or atomic value is a member itself, with nothing below it.
-fn collect(value: &Value, node: Node) -> Entry {
+fn collect(value: &Value, node: Cursor<'_>) -> Entry {
     crate::bounds::count_read();
     let mut below = Set::new();
 
-    match (node.kind, value) {
-        (Kind::Object(_) | Kind::Map(_), Value::Object(map)) => {
+    match (node.structure(), value) {
+        (Structure::Fields, Value::Object(map)) => {
             for (name, value) in map {
                 let mut field = collect(value, node.child(name));
                 let empty = value.is_null() || value.as_object().is_some_and(Map::is_empty);
@@ -56,7 +55,7 @@ fn collect(value: &Value, node: Node) -> Entry {
                 below.attach(&format!("f:{name}"), field);
             }
         }
-        (Kind::Set(_) | Kind::Keyed(..), Value::Array(items)) => {
+        (Structure::Set | Structure::Keyed, Value::Array(items)) => {
             for (element, items) in &group(items, node) {
                 let fields = if let [item] = items.as_slice() { fields_of(item, node.item()) } else { Set::new() };
                 below.attach(element, Entry { member: true, below: fields });
@@ -70,7 +69,7 @@ fn collect(value: &Value, node: Node) -> Entry {
 
 /// Compares two values field by field. `None` is an absent value.
 #[must_use]
-pub fn compare(old: Option<&Value>, new: Option<&Value>, node: Node) -> Changes {
+pub fn compare(old: Option<&Value>, new: Option<&Value>, node: Cursor<'_>) -> Changes {
     let Delta { added, modified, removed } = compare_at(old, new, node);
     Changes { added: added.below, modified: modified.below, removed: removed.below }
 }
@@ -92,7 +91,7 @@ impl Delta {
 }
 
 /// Returns the fields that were added, modified and removed between two versions of a value. `None` is an absent value.
-fn compare_at<'a>(old: Option<&'a Value>, new: Option<&'a Value>, node: Node) -> Delta {
+fn compare_at<'a>(old: Option<&'a Value>, new: Option<&'a Value>, node: Cursor<'_>) -> Delta {
     crate::bounds::count_read();
     let mut delta = Delta::default();
     if old == new {
@@ -100,8 +99,8 @@ fn compare_at<'a>(old: Option<&'a Value>, new: Option<&'a Value>, node: Node) ->
     }
 
     let both_empty = is_empty(old) && is_empty(new);
-    match node.kind {
-        Kind::Object(_) | Kind::Map(_) if !both_empty && is_map_or_unset(old) && is_map_or_unset(new) => {
+    match node.structure() {
+        Structure::Fields if !both_empty && is_map_or_unset(old) && is_map_or_unset(new) => {
             let fields = |value: Option<&'a Value>| value.and_then(Value::as_object);
             let before = fields(old);
             let after = fields(new);
@@ -122,7 +121,7 @@ fn compare_at<'a>(old: Option<&'a Value>, new: Option<&'a Value>, node: Node) ->
                 }
             }
         }
-        Kind::Set(_) | Kind::Keyed(..) if !both_empty && is_list_or_unset(old) && is_list_or_unset(new) => {
+        Structure::Set | Structure::Keyed if !both_empty && is_list_or_unset(old) && is_list_or_unset(new) => {
             compare_lists(old, new, node, &mut delta);
         }
         _ => delta.modified.member = old.is_some() && new.is_some(),
@@ -134,7 +133,7 @@ fn compare_at<'a>(old: Option<&'a Value>, new: Option<&'a Value>, node: Node) ->
 }
 
 /// Pairs the items of two sets or keyed lists by identity, and adds their differences to `delta`.
-fn compare_lists(old: Option<&Value>, new: Option<&Value>, node: Node, delta: &mut Delta) {
+fn compare_lists(old: Option<&Value>, new: Option<&Value>, node: Cursor<'_>, delta: &mut Delta) {
     let before = group(items(old), node);
     let after = group(items(new), node);
     let added = after.keys().filter(|element| !before.contains_key(*element));
@@ -182,21 +181,22 @@ fn is_empty(value: Option<&Value>) -> bool {
 
 /// Returns the value without these fields. An object or list that this empties is kept.
 #[must_use]
-pub(crate) fn remove(value: &Value, to_remove: &Set, node: Node) -> Value {
-    let keep = |value: &Value, element: &str, node: Node| match (to_remove.has(element), to_remove.below(element)) {
+pub(crate) fn remove(value: &Value, to_remove: &Set, node: Cursor<'_>) -> Value {
+    let keep = |value: &Value, element: &str, node: Cursor<'_>| match (to_remove.has(element), to_remove.below(element))
+    {
         (true, _) => None,
         (false, Some(below)) => Some(remove(value, &below, node)),
         (false, None) => Some(value.clone()),
     };
 
-    match (node.kind, value) {
-        (Kind::Object(_) | Kind::Map(_), Value::Object(map)) => {
+    match (node.structure(), value) {
+        (Structure::Fields, Value::Object(map)) => {
             let field = |(name, value): (&String, &Value)| {
                 Some((name.clone(), keep(value, &format!("f:{name}"), node.child(name))?))
             };
             Value::Object(map.iter().filter_map(field).collect())
         }
-        (Kind::Set(_) | Kind::Keyed(..), Value::Array(items)) => {
+        (Structure::Set | Structure::Keyed, Value::Array(items)) => {
             let item = |(index, item): (usize, &Value)| keep(item, &element(item, index, node), node.item());
             items.iter().enumerate().filter_map(item).collect()
         }
@@ -206,23 +206,23 @@ pub(crate) fn remove(value: &Value, to_remove: &Set, node: Node) -> Value {
 
 /// Returns the fields inside each untyped object that `last` owns as a whole and `stated` owns field by field. Earlier
 /// releases recorded such objects as a whole, and a field that the manager stops applying must still be removed.
-pub(crate) fn untyped_contents(value: &Value, last: &Set, stated: &Set, node: Node) -> Set {
+pub(crate) fn untyped_contents(value: &Value, last: &Set, stated: &Set, node: Cursor<'_>) -> Set {
     let mut found = Set::new();
-    let mut visit = |value: &Value, element: &str, node: Node| {
+    let mut visit = |value: &Value, element: &str, node: Cursor<'_>| {
         let Some(stated) = stated.below(element) else { return };
         let below = match last.below(element) {
             Some(last) => untyped_contents(value, &last, &stated, node),
-            None if last.has(element) && matches!(node.kind, Kind::Map(Shape::Json)) => fields_of(value, node),
+            None if last.has(element) && node.is_untyped() => fields_of(value, node),
             None => return,
         };
         found.attach(element, Entry { member: false, below });
     };
 
-    match (node.kind, value) {
-        (Kind::Object(_) | Kind::Map(_), Value::Object(map)) => {
+    match (node.structure(), value) {
+        (Structure::Fields, Value::Object(map)) => {
             map.iter().for_each(|(name, value)| visit(value, &format!("f:{name}"), node.child(name)));
         }
-        (Kind::Keyed(..), Value::Array(items)) => {
+        (Structure::Keyed, Value::Array(items)) => {
             items.iter().enumerate().for_each(|(index, item)| visit(item, &element(item, index, node), node.item()));
         }
         _ => {}
@@ -232,7 +232,7 @@ pub(crate) fn untyped_contents(value: &Value, last: &Set, stated: &Set, node: No
 }
 
 /// Groups list items by path element. Duplicates share a group.
-pub(crate) fn group(items: &[Value], node: Node) -> BTreeMap<String, Vec<&Value>> {
+pub(crate) fn group<'v>(items: &'v [Value], node: Cursor<'_>) -> BTreeMap<String, Vec<&'v Value>> {
     let mut groups: BTreeMap<String, Vec<&Value>> = BTreeMap::new();
     for (index, item) in items.iter().enumerate() {
         groups.entry(element(item, index, node)).or_default().push(item);
@@ -241,19 +241,16 @@ pub(crate) fn group(items: &[Value], node: Node) -> BTreeMap<String, Vec<&Value>
 }
 
 /// Returns the path element of a list item. An item that has none of its keys is identified by its index.
-pub(crate) fn element(item: &Value, index: usize, node: Node) -> String {
-    match node.kind {
-        Kind::Set(_) => format!("v:{item}"),
-        Kind::Keyed(shape, names) => {
-            let keys: Map =
-                names.iter().filter_map(|name| Some(((*name).to_owned(), key(item, name, shape)?))).collect();
+pub(crate) fn element(item: &Value, index: usize, node: Cursor<'_>) -> String {
+    match node.structure() {
+        Structure::Set => format!("v:{item}"),
+        Structure::Keyed => {
+            let key = |name: &str| {
+                item.get(name).filter(|value| !value.is_null()).cloned().or_else(|| node.key_default(name))
+            };
+            let keys: Map = node.keys().into_iter().filter_map(|name| Some((name.to_owned(), key(name)?))).collect();
             if keys.is_empty() { format!("i:{index}") } else { format!("k:{}", Value::Object(keys)) }
         }
         _ => format!("i:{index}"),
     }
-}
-
-fn key(item: &Value, name: &str, shape: Shape) -> Option<Value> {
-    let given = item.get(name).filter(|value| !value.is_null()).cloned();
-    given.or_else(|| shape.object()?.field(name)?.default_value())
 }

@@ -79,7 +79,7 @@ fn status_change_leaves_the_spec_shared() {
         let mut new = old.clone();
         new["status"]["observedGeneration"] = json!(2);
         normalize(kind, &mut new);
-        assert!(new["spec"].as_object().unwrap().is_same(old["spec"].as_object().unwrap()), "{}", kind.kind);
+        assert!(new["spec"].as_object().unwrap().is_same(old["spec"].as_object().unwrap()), "{}", kind.kind());
     }
 }
 

@@ -9,11 +9,11 @@ const NOW: Timestamp = Timestamp::UNIX_EPOCH;
 struct Objects(Vec<(&'static Kind, Value)>);
 
 impl Lookup for Objects {
-    fn get(&self, kind: &'static Kind, namespace: &str, name: &str) -> Option<Arc<Value>> {
+    fn get(&self, kind: &Kind, namespace: &str, name: &str) -> Option<Arc<Value>> {
         self.list(kind, namespace).into_iter().find(|object| meta::name(object) == name)
     }
 
-    fn list(&self, kind: &'static Kind, namespace: &str) -> Vec<Arc<Value>> {
+    fn list(&self, kind: &Kind, namespace: &str) -> Vec<Arc<Value>> {
         let found = self.0.iter().filter(|(of, object)| same(of, kind) && meta::namespace(object) == namespace);
         found.map(|(_, object)| Arc::new(object.clone())).collect()
     }

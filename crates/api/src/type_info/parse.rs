@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU16;
 
-use super::{Field, ListKind, Patch, Shape, Table, Type, TypeId, TypeSource, by_value, omitted, zero_values};
+use super::{Field, ListKind, Patch, Shape, Table, Type, TypeId, by_value, omitted, zero_values};
 
 /// The one field that is merged per field although its type is atomic: a user and the binder both write to it.
 const GRANULAR: (&str, &str) = ("io.k8s.api.core.v1.PersistentVolumeSpec", "claimRef");
@@ -43,8 +43,7 @@ pub(super) fn table(text: &'static str) -> Table {
         ty.fields = fields.into();
     }
 
-    let with_kind =
-        types.iter().zip(0..).filter_map(|(ty, index)| Some((ty.kind?, TypeId(TypeSource::BuiltIn(index)))));
+    let with_kind = types.iter().zip(0..).filter_map(|(ty, index)| Some((ty.kind?, TypeId(index))));
     let mut kinds: Vec<_> = with_kind.collect();
     kinds.sort_unstable_by_key(|(kind, _)| *kind);
     Table { types, kinds }
@@ -97,7 +96,7 @@ fn field(line: &'static str, names: &[&str], types: &[Type]) -> Field {
         wrapped: false,
         list: ListKind::Unmarked,
         patch: Patch::default(),
-        atomic: matches!(shape, Shape::Ref(TypeId(TypeSource::BuiltIn(index))) if types[usize::from(index)].atomic),
+        atomic: matches!(shape, Shape::Ref(TypeId(index)) if types[usize::from(index)].atomic),
         default: None,
         by_value: false,
         zero: None,
@@ -137,6 +136,7 @@ fn list(token: &'static str) -> ListKind {
 }
 
 /// Parses a shape. Element shapes are leaked so that `Shape` can be `Copy`; the table is never freed anyway.
+#[expect(clippy::disallowed_methods, reason = "the table is parsed once")]
 fn shape(token: &str, names: &[&str]) -> Shape {
     if let Some(inner) = token.strip_prefix("[]") {
         return Shape::List(Box::leak(Box::new(shape(inner, names))));
@@ -147,7 +147,7 @@ fn shape(token: &str, names: &[&str]) -> Shape {
     if let Some(name) = token.strip_prefix('@') {
         let order = |known: &&str| known.strip_prefix(NAME_PREFIX).unwrap_or(known).cmp(name);
         let index = names.binary_search_by(order).expect(TESTED);
-        return Shape::Ref(TypeId(TypeSource::BuiltIn(index.try_into().expect("fewer than 65,536 types"))));
+        return Shape::Ref(TypeId(index.try_into().expect("fewer than 65,536 types")));
     }
 
     let found = PLAIN.iter().find(|(known, _)| *known == token);

@@ -22,14 +22,14 @@ const STEPS: usize = 6;
 const MANAGERS: [&str; 3] = ["a", "b", "c"];
 
 fn ty(kind: &Kind) -> &'static Type {
-    type_info::ty(kind.type_name).expect("every kind has a type")
+    type_info::ty(kind.type_name()).expect("every kind has a type")
 }
 
 /// Generates an object of this kind. `include` selects the fields that may be set.
 fn random_object(kind: &Kind, random: &mut Random, include: fn(&type_info::Field) -> bool) -> Value {
     let mut object = generate::object(ty(kind), random, include);
     object["apiVersion"] = kind.api_version().into();
-    object["kind"] = kind.kind.into();
+    object["kind"] = kind.kind().into();
     object
 }
 
@@ -61,10 +61,10 @@ fn every_served_kind_encodes_as_protobuf() {
     };
 
     for kind in KINDS {
-        check(kind.group, kind.version, kind.kind);
-        for part in kind.subresources.iter().filter(|part| !part.type_name.is_empty()) {
+        check(kind.group(), kind.version(), kind.kind());
+        for part in kind.subresources().iter().filter(|part| !part.type_name.is_empty()) {
             let (group, version) =
-                if part.version.is_empty() { (kind.group, kind.version) } else { (part.group, part.version) };
+                if part.version.is_empty() { (kind.group(), kind.version()) } else { (part.group, part.version) };
             check(group, version, part.kind);
         }
     }
@@ -89,7 +89,7 @@ fn drop_empty(value: &mut Value) {
 
 #[test]
 fn apply_is_idempotent() {
-    for kind in KINDS.iter().filter(|kind| kind.storage.is_some()) {
+    for kind in KINDS.iter().filter(|kind| kind.is_stored()) {
         for seed in 0..SEEDS {
             let random = &mut Random::new(seed);
             let mut live: Option<Value> = None;
@@ -107,12 +107,12 @@ fn apply_is_idempotent() {
                     time,
                     scope: Scope::Except(&["status"]),
                 };
-                let what = format!("{} from seed {seed}, step {step}", kind.kind);
-                let once = apply(live.as_ref(), &config, ty(kind), &by("2026-01-01T00:00:00Z"), true);
+                let what = format!("{} from seed {seed}, step {step}", kind.kind());
+                let once = apply(live.as_ref(), &config, ty(kind).into(), &by("2026-01-01T00:00:00Z"), true);
                 let once = once.unwrap_or_else(|status| panic!("{what}: {}", status.message));
 
                 for force in [false, true] {
-                    let twice = apply(Some(&once), &config, ty(kind), &by("2026-01-01T00:00:01Z"), force);
+                    let twice = apply(Some(&once), &config, ty(kind).into(), &by("2026-01-01T00:00:01Z"), force);
                     let twice = twice.unwrap_or_else(|status| panic!("{what}: {}", status.message));
                     assert_eq!(twice, once, "{what}");
                 }

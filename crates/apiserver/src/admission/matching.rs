@@ -50,7 +50,7 @@ pub(crate) struct AdmissionRequest<'a> {
     pub(crate) change: Change<'a>,
     pub(crate) dry_run: bool,
     /// The version in which its objects are presented.
-    pub(crate) version: &'static Kind,
+    pub(crate) version: &'a Kind,
     pub(crate) shared: &'a ServerState,
 }
 
@@ -78,8 +78,8 @@ impl AdmissionRequest<'_> {
     pub(crate) fn authorizer(&self) -> Datum {
         let target = &self.request.target;
         let request = AccessCheck {
-            group: target.kind.group.to_owned(),
-            resource: target.kind.plural.to_owned(),
+            group: target.kind.group().to_owned(),
+            resource: target.kind.plural().to_owned(),
             subresource: target.sub.map_or("", |sub| sub.name).to_owned(),
             namespace: target.namespace.clone(),
             name: self.name().to_owned(),
@@ -115,9 +115,9 @@ impl AdmissionRequest<'_> {
     ///
     /// # Errors
     /// Fails if the conversion is still pending.
-    pub(crate) fn in_version(&self, version: &'static Kind, object: &Value) -> Result<Value, ApiError> {
+    pub(crate) fn in_version(&self, version: &Kind, object: &Value) -> Result<Value, ApiError> {
         let mut object = object.clone();
-        if !object.is_null() && !std::ptr::eq(version, self.request.target.kind) {
+        if !object.is_null() && !version.is(&self.request.target.kind) {
             self.request.to_storage(&mut object)?;
             self.request.conversions.served(version, &mut object)?;
         }
@@ -128,10 +128,10 @@ impl AdmissionRequest<'_> {
     ///
     /// # Errors
     /// See [`Self::in_version`].
-    pub(crate) fn convert_back(&self, version: &'static Kind, mut object: Value) -> Result<Value, ApiError> {
-        if !object.is_null() && !std::ptr::eq(version, self.request.target.kind) {
+    pub(crate) fn convert_back(&self, version: &Kind, mut object: Value) -> Result<Value, ApiError> {
+        if !object.is_null() && !version.is(&self.request.target.kind) {
             self.request.conversions.stored(version, &mut object)?;
-            self.request.conversions.served(self.request.target.kind, &mut object)?;
+            self.request.conversions.served(&self.request.target.kind, &mut object)?;
         }
         Ok(object)
     }
@@ -176,20 +176,21 @@ impl AdmissionRequest<'_> {
     pub(crate) fn info(&self) -> Value {
         let target = &self.request.target;
         let user = &self.request.user;
-        let resource = |kind: &Kind| json!({ "group": kind.group, "version": kind.version, "resource": kind.plural });
+        let resource =
+            |kind: &Kind| json!({ "group": kind.group(), "version": kind.version(), "resource": kind.plural() });
         let body_kind = |kind: &Kind| match target.sub {
             Some(sub) if sub.version.is_empty() => {
-                json!({ "group": kind.group, "version": kind.version, "kind": sub.kind })
+                json!({ "group": kind.group(), "version": kind.version(), "kind": kind.body_kind(sub) })
             }
             Some(sub) => json!({ "group": sub.group, "version": sub.version, "kind": sub.kind }),
-            None => json!({ "group": kind.group, "version": kind.version, "kind": kind.kind }),
+            None => json!({ "group": kind.group(), "version": kind.version(), "kind": kind.kind() }),
         };
 
         let mut info = json!({
             "kind": body_kind(self.version),
             "resource": resource(self.version),
-            "requestKind": body_kind(target.kind),
-            "requestResource": resource(target.kind),
+            "requestKind": body_kind(&target.kind),
+            "requestResource": resource(&target.kind),
             "operation": self.operation.as_str(),
             "userInfo": { "username": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra },
             "dryRun": self.dry_run,
@@ -236,10 +237,10 @@ pub(crate) fn conditions_hold(conditions: &[Rule], variables: &[(&str, &Datum)])
 impl MatchCriteria {
     /// Returns the version in which to present the request, or `None` if it does not match. Without rules, only the
     /// selectors apply.
-    pub(crate) fn matching_version(&self, input: &AdmissionRequest<'_>, view: &View) -> Option<&'static Kind> {
+    pub(crate) fn matching_version(&self, input: &AdmissionRequest<'_>, view: &View) -> Option<Kind> {
         let version = self.version(input)?;
         let is_excluded =
-            self.excluded.iter().any(|rule| rule_matches(NamedRuleWithOperations::of(rule), input, version));
+            self.excluded.iter().any(|rule| rule_matches(NamedRuleWithOperations::of(rule), input, &version));
         if is_excluded || !self.matches_namespace(input, view) {
             return None;
         }
@@ -250,31 +251,34 @@ impl MatchCriteria {
     }
 
     /// Returns the request's version if a rule matches it, or else an equivalent version that a rule matches.
-    fn version(&self, input: &AdmissionRequest<'_>) -> Option<&'static Kind> {
+    fn version(&self, input: &AdmissionRequest<'_>) -> Option<Kind> {
         let target = &input.request.target;
         let has_rule =
             |kind: &Kind| self.rules.iter().any(|rule| rule_matches(NamedRuleWithOperations::of(rule), input, kind));
-        if self.rules.is_empty() || has_rule(target.kind) {
-            return Some(target.kind);
+        if self.rules.is_empty() || has_rule(&target.kind) {
+            return Some(target.kind.clone());
         }
         if self.exact || target.sub.is_some() {
             return None;
         }
 
         // Versions are equivalent if they share their stored objects.
-        let storage_prefix = |kind: &Kind| kind.storage.as_ref().map(|storage| storage.prefix);
         let served = input.shared.catalogs.current();
-        served.catalog.kinds().find(|kind| storage_prefix(kind) == storage_prefix(target.kind) && has_rule(kind))
+        served
+            .catalog
+            .kinds()
+            .find(|kind| kind.storage_prefix() == target.kind.storage_prefix() && has_rule(kind))
+            .cloned()
     }
 
     /// Returns whether `namespaceSelector` matches. A Namespace is matched by its own labels. Other cluster-scoped
     /// objects always match, and so does an object whose namespace does not exist.
     fn matches_namespace(&self, input: &AdmissionRequest<'_>, view: &View) -> bool {
         let target = &input.request.target;
-        if std::ptr::eq(target.kind, &NAMESPACE) {
+        if target.kind.is(&NAMESPACE) {
             return self.namespaces.matches(&labels(input.change.subject()));
         }
-        if !target.kind.namespaced {
+        if !target.kind.namespaced() {
             return true;
         }
 
@@ -294,19 +298,19 @@ fn rule_matches(rule: &NamedRuleWithOperations, input: &AdmissionRequest<'_>, ki
     let matches_resource = |pattern: &Value| {
         let pattern = pattern.as_str().unwrap_or_default();
         let (plural, sub) = pattern.split_once('/').unwrap_or((pattern, ""));
-        (plural == "*" || plural == kind.plural) && (sub == "*" || sub == subresource)
+        (plural == "*" || plural == kind.plural()) && (sub == "*" || sub == subresource)
     };
     let matches_scope = match rule.scope() {
-        "Cluster" => !kind.namespaced,
-        "Namespaced" => kind.namespaced,
+        "Cluster" => !kind.namespaced(),
+        "Namespaced" => kind.namespaced(),
         _ => true,
     };
     let names = rule.resource_names();
 
     matches_scope
         && includes(rule.operations(), input.operation.as_str())
-        && includes(rule.api_groups(), kind.group)
-        && includes(rule.api_versions(), kind.version)
+        && includes(rule.api_groups(), kind.group())
+        && includes(rule.api_versions(), kind.version())
         && rule.resources().iter().any(matches_resource)
         && (names.is_empty() || names.iter().any(|name| name == input.name()))
 }

@@ -104,11 +104,9 @@ impl Scope {
         let target = &request.target;
         match *self {
             All => true,
-            Only(kind) => std::ptr::eq(kind, target.kind),
-            Main(kind) => std::ptr::eq(kind, target.kind) && target.sub.is_none(),
-            Subresource(kind, name) => {
-                std::ptr::eq(kind, target.kind) && target.sub.is_some_and(|sub| sub.name == name)
-            }
+            Only(kind) => kind.is(&target.kind),
+            Main(kind) => kind.is(&target.kind) && target.sub.is_none(),
+            Subresource(kind, name) => kind.is(&target.kind) && target.sub.is_some_and(|sub| sub.name == name),
         }
     }
 }
@@ -187,7 +185,7 @@ pub(super) static PLUGINS: &[Plugin] = &[
     Plugin {
         name: "DRAAdminAccess",
         hooks: &[
-            Create(All, |cx, new| unguarded(dra_admin_access::admin_access(cx.view, cx.request.target.kind, new))),
+            Create(All, |cx, new| unguarded(dra_admin_access::admin_access(cx.view, &cx.request.target.kind, new))),
             Update(Subresource(&RESOURCE_CLAIM, "status"), |cx, old, new| {
                 unguarded(dra_admin_access::allocation(cx.view, ResourceClaim::of(old), ResourceClaim::of(new)))
             }),

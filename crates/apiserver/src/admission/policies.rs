@@ -101,10 +101,11 @@ pub(crate) fn any_bound(shared: &ServerState, view: &View) -> bool {
 
 /// If the request writes a ValidatingAdmissionPolicy, type-checks it against custom kinds too, which its own hooks do not know.
 pub(crate) fn type_check(shared: &ServerState, view: &View, request: &Request, object: &mut Cow<'_, Value>) {
-    if std::ptr::eq(request.target.kind, &VALIDATING_ADMISSION_POLICY) && request.target.sub.is_none() {
-        let kinds: Vec<&Kind> = shared.catalogs.current().catalog.kinds().collect();
+    if request.target.kind.is(&VALIDATING_ADMISSION_POLICY) && request.target.sub.is_none() {
+        let served = shared.catalogs.current();
+        let kinds: Vec<&Kind> = served.catalog.kinds().collect();
         check_types(object.to_mut(), &kinds, &|kind| {
-            let name = format!("{}.{}", kind.plural, kind.group);
+            let name = format!("{}.{}", kind.plural(), kind.group());
             view.get(&object::key(&CUSTOM_RESOURCE_DEFINITION, "", &name)).map(|record| object::decode(record))
         });
     }
@@ -149,17 +150,17 @@ fn run_mutating_policy(
     object: &mut Value,
 ) -> Result<bool, ApiError> {
     let Some(version) = policy.matching.matching_version(input, view) else { return Ok(false) };
-    let original = input.in_version(version, object)?;
-    let old = input.in_version(version, input.change.old)?;
+    let original = input.in_version(&version, object)?;
+    let old = input.in_version(&version, input.change.old)?;
 
     let mut mutated = original.clone();
     for binding in &policy.bindings {
-        let input = AdmissionRequest { change: Change { new: &mutated, old: &old }, version, ..*input };
+        let input = AdmissionRequest { change: Change { new: &mutated, old: &old }, version: &version, ..*input };
         mutated = run_mutating_binding(view, &input, policy, binding)?;
     }
 
     let is_changed = mutated != original;
-    *object = input.convert_back(version, mutated)?;
+    *object = input.convert_back(&version, mutated)?;
     Ok(is_changed)
 }
 
@@ -209,9 +210,9 @@ fn apply_mutation(
     object: &mut Value,
     mutation: &Value,
 ) -> Result<(), String> {
-    let patched = match (mutation_type, api::type_info::ty(kind.type_name)) {
+    let patched = match (mutation_type, api::type_info::ty(kind.type_name())) {
         (MutationType::Patch, _) => patch::json(object, mutation.to_string().as_bytes()),
-        (MutationType::Merge, Some(schema)) if kind.hooks.custom.is_none() => {
+        (MutationType::Merge, Some(schema)) if kind.custom().is_none() => {
             patch::strategic_parsed(object, mutation, schema)
         }
         (MutationType::Merge, _) => {
@@ -230,9 +231,9 @@ pub(crate) fn check(shared: &ServerState, view: &View, input: &AdmissionRequest<
     let mut warnings = Vec::new();
     for policy in shared.policies.of(view).iter().filter(|policy| !policy.mutates) {
         let Some(version) = policy.matching.matching_version(input, view) else { continue };
-        let new = input.in_version(version, input.change.new)?;
-        let old = input.in_version(version, input.change.old)?;
-        let input = &AdmissionRequest { change: Change { new: &new, old: &old }, version, ..*input };
+        let new = input.in_version(&version, input.change.new)?;
+        let old = input.in_version(&version, input.change.old)?;
+        let input = &AdmissionRequest { change: Change { new: &new, old: &old }, version: &version, ..*input };
 
         for binding in &policy.bindings {
             for parameters in parameters(view, input, policy, binding)? {
@@ -393,7 +394,8 @@ fn parameters(
     };
 
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
-    let Some(kind) = input.shared.catalogs.current().catalog.by_kind(group, version, kind) else {
+    let served = input.shared.catalogs.current();
+    let Some(kind) = served.catalog.by_kind(group, version, kind) else {
         return missing(&format!("failed to find resource referenced by paramKind: '{group}/{version}, Kind={kind}'"));
     };
 
@@ -405,9 +407,9 @@ fn parameters(
 }
 
 /// Returns the objects that a `paramRef` names or selects.
-fn referenced_objects(view: &View, kind: &'static Kind, reference: &ParamRef, request_namespace: &str) -> Vec<Value> {
+fn referenced_objects(view: &View, kind: &Kind, reference: &ParamRef, request_namespace: &str) -> Vec<Value> {
     let namespace = match reference.namespace() {
-        _ if !kind.namespaced => "",
+        _ if !kind.namespaced() => "",
         "" => request_namespace,
         named => named,
     };
@@ -427,7 +429,7 @@ fn denied(input: &AdmissionRequest<'_>, policy: &Policy, binding: &Binding, fail
     let why = &failure.message;
     let message =
         format!("ValidatingAdmissionPolicy '{}' with binding '{}' denied request: {why}", policy.name, binding.name);
-    let kind = input.request.target.kind;
+    let kind = &input.request.target.kind;
     let mut status = Status::forbidden(resource(kind), meta::name(input.change.subject()), &message);
 
     status.code = match failure.reason {

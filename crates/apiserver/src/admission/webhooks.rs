@@ -97,12 +97,12 @@ impl<'a> DynamicAdmission<'a> {
         let has_any = || !shared.webhooks.of(view).is_empty() || policies::any_bound(shared, view);
         // All webhooks and policies share one key prefix, which is usually empty.
         let exist = view.range(&format!("{GROUP}/"), None).next().is_some();
-        exist && self.request.target.kind.group != GROUP && has_any()
+        exist && self.request.target.kind.group() != GROUP && has_any()
     }
 
     fn admission_request<'b>(&'b self, shared: &'b ServerState, change: Change<'b>) -> AdmissionRequest<'b> {
         let operation = self.operation(change);
-        let version = self.request.target.kind;
+        let version = &self.request.target.kind;
         AdmissionRequest { request: self.request, operation, change, dry_run: self.dry_run, version, shared }
     }
 
@@ -148,7 +148,7 @@ impl<'a> DynamicAdmission<'a> {
         }
         let mut scaled = whole.clone();
         if object != new {
-            scale::apply(self.request.target.kind, &mut scaled, &object);
+            scale::apply(&self.request.target.kind, &mut scaled, &object);
         }
         Ok(scaled)
     }
@@ -187,18 +187,18 @@ impl<'a> DynamicAdmission<'a> {
 
     /// Returns the object as admission sees it. For `scale`, that is the Scale.
     fn visible_object(&self, object: &Value) -> Value {
-        if self.is_scale() && !object.is_null() { scale::of(self.request.target.kind, object) } else { object.clone() }
+        if self.is_scale() && !object.is_null() { scale::of(&self.request.target.kind, object) } else { object.clone() }
     }
 
     /// Drops unknown fields from a mutated object and applies defaults, so that the next webhook sees a well-formed one.
     fn normalize(&self, object: &mut Value) -> Result<(), ApiError> {
-        let kind = self.request.target.kind;
-        let body_kind = self.request.target.sub.map_or(kind.kind, |sub| sub.kind);
+        let kind = &self.request.target.kind;
+        let body_kind = self.request.target.sub.map_or(kind.kind(), |sub| kind.body_kind(sub));
         if !object.is_object() {
             return Err(ApiError::internal("the result of mutating admission is not an object"));
         }
 
-        if body_kind == kind.kind {
+        if body_kind == kind.kind() {
             kind.conform(object).map_err(ApiError::internal)?;
             decode::apply_defaults(kind, object)?;
         }
@@ -225,9 +225,9 @@ impl<'a> DynamicAdmission<'a> {
         }
 
         let input = self.admission_request(shared, Change { new: object, old });
-        let mut patched = input.in_version(version, object)?;
+        let mut patched = input.in_version(&version, object)?;
         api::patch::json(&mut patched, &patch).map_err(|status| webhook.failed(&status.message))?;
-        let mut changed = input.convert_back(version, patched)?;
+        let mut changed = input.convert_back(&version, patched)?;
         self.normalize(&mut changed)?;
 
         let is_changed = changed != *object;
@@ -242,12 +242,12 @@ impl<'a> DynamicAdmission<'a> {
         view: &View,
         webhook: &Webhook,
         change: Change<'_>,
-    ) -> Result<Option<(call::AdmissionResponse, &'static Kind)>, ApiError> {
+    ) -> Result<Option<(call::AdmissionResponse, Kind)>, ApiError> {
         let input = self.admission_request(shared, change);
         let Some(version) = webhook.matching.matching_version(&input, view) else { return Ok(None) };
-        let new = input.in_version(version, change.new)?;
-        let old = input.in_version(version, change.old)?;
-        let input = AdmissionRequest { change: Change { new: &new, old: &old }, version, ..input };
+        let new = input.in_version(&version, change.new)?;
+        let old = input.in_version(&version, change.old)?;
+        let input = AdmissionRequest { change: Change { new: &new, old: &old }, version: &version, ..input };
 
         if !webhook.conditions_match(&input)? {
             return Ok(None);

@@ -24,7 +24,7 @@ const HOOK_ANNOTATION: &str = "local.mesh.dev/backup-hook";
 /// Returns whether a request from one of Mesh's own components reports a hook.
 pub(crate) fn is_report(request: &Request) -> bool {
     request.verb == Verb::Create
-        && std::ptr::eq(request.target.kind, &POD)
+        && request.target.kind.is(&POD)
         && request.target.sub.is_some_and(|sub| sub.name == "exec")
         && request.user.node_name().is_some()
 }

@@ -16,30 +16,30 @@ impl LocalClient for Client {
         Box::new(self.as_user(user, agent))
     }
 
-    async fn get(&self, kind: &'static Kind, namespace: &str, name: &str) -> Result<Value, ApiError> {
+    async fn get(&self, kind: &Kind, namespace: &str, name: &str) -> Result<Value, ApiError> {
         Client::get(self, kind, namespace, name).await
     }
 
-    async fn list(&self, kind: &'static Kind, namespace: &str, parameters: &[(&str, &str)]) -> Result<Items, ApiError> {
+    async fn list(&self, kind: &Kind, namespace: &str, parameters: &[(&str, &str)]) -> Result<Items, ApiError> {
         Client::list(self, kind, namespace, parameters).await
     }
 
     async fn watch(
         &self,
-        kind: &'static Kind,
+        kind: &Kind,
         namespace: &str,
         parameters: &[(&str, &str)],
     ) -> Result<Box<dyn ChangeStream>, ApiError> {
         Client::watch(self, kind, namespace, parameters).await
     }
 
-    async fn create(&self, kind: &'static Kind, namespace: &str, object: &Value) -> Result<Value, ApiError> {
+    async fn create(&self, kind: &Kind, namespace: &str, object: &Value) -> Result<Value, ApiError> {
         Client::create(self, kind, namespace, object).await
     }
 
     async fn create_part(
         &self,
-        kind: &'static Kind,
+        kind: &Kind,
         namespace: &str,
         name: &str,
         part: &str,
@@ -48,13 +48,13 @@ impl LocalClient for Client {
         Client::create_subresource(self, kind, namespace, name, part, body).await
     }
 
-    async fn update(&self, kind: &'static Kind, subresource: &str, object: &Value) -> Result<Value, ApiError> {
+    async fn update(&self, kind: &Kind, subresource: &str, object: &Value) -> Result<Value, ApiError> {
         Client::update(self, kind, subresource, object).await
     }
 
     async fn patch(
         &self,
-        kind: &'static Kind,
+        kind: &Kind,
         namespace: &str,
         name: &str,
         part: &str,
@@ -64,13 +64,7 @@ impl LocalClient for Client {
         Client::patch(self, kind, namespace, name, part, patch, patch_type).await
     }
 
-    async fn delete(
-        &self,
-        kind: &'static Kind,
-        namespace: &str,
-        name: &str,
-        options: &Value,
-    ) -> Result<Value, ApiError> {
+    async fn delete(&self, kind: &Kind, namespace: &str, name: &str, options: &Value) -> Result<Value, ApiError> {
         Client::delete(self, kind, namespace, name, options).await
     }
 }

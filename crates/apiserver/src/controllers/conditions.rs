@@ -13,7 +13,7 @@ use crate::client::Client;
 use crate::state::ServerState;
 
 /// Sets a condition on an object if its status or reason changed.
-pub(crate) async fn set_condition(shared: &Arc<ServerState>, kind: &'static Kind, object: &mut Value, desired: Value) {
+pub(crate) async fn set_condition(shared: &Arc<ServerState>, kind: &Kind, object: &mut Value, desired: Value) {
     let known = condition::of(object, text(&desired, "/type")).map(|known| (&known["status"], &known["reason"]));
     if known == Some((&desired["status"], &desired["reason"])) {
         return;

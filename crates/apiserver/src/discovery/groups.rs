@@ -57,7 +57,8 @@ pub(super) fn group(served: &Served, name: &str) -> Option<Value> {
 /// Returns all groups except core, each with its versions (preferred first). Local groups precede aggregated ones.
 fn named_groups(served: &Served) -> Vec<(&str, Vec<&str>)> {
     let local = served.catalog.groups().iter().filter(|group| !group.name.is_empty());
-    let mut groups: Vec<(&str, Vec<&str>)> = local.map(|group| (group.name, group.versions.clone())).collect();
+    let mut groups: Vec<(&str, Vec<&str>)> =
+        local.map(|group| (group.name.as_str(), group.versions.iter().map(String::as_str).collect())).collect();
     for offer in served.extensions.iter().filter(|offer| !offer.is_addition || served.catalog.has_additions()) {
         match groups.iter_mut().find(|(name, _)| *name == offer.group) {
             Some((_, versions)) if versions.contains(&offer.version.as_str()) => {}
@@ -74,14 +75,14 @@ fn group_body(name: &str, versions: &[&str]) -> Value {
     json!({ "name": name, "preferredVersion": versions.first(), "versions": versions })
 }
 
-fn kinds_in<'a>(catalog: &'a Catalog, group: &'a str, version: &'a str) -> impl Iterator<Item = &'static Kind> + 'a {
-    catalog.kinds().filter(move |kind| kind.group == group && kind.version == version)
+fn kinds_in<'a>(catalog: &'a Catalog, group: &'a str, version: &'a str) -> impl Iterator<Item = &'a Kind> + 'a {
+    catalog.kinds().filter(move |kind| kind.group() == group && kind.version() == version)
 }
 
 /// `/api/<version>` and `/apis/<group>/<version>`.
 pub(super) fn resources(served: &Served, group: &str, version: &str) -> Option<Value> {
     let catalog = &served.catalog;
-    let is_in_catalog = catalog.group(group).is_some_and(|group| group.versions.contains(&version));
+    let is_in_catalog = catalog.group(group).is_some_and(|group| group.versions.iter().any(|known| known == version));
     let mut resources: Vec<Value> = match is_in_catalog {
         true => kinds_in(catalog, group, version).flat_map(legacy_entries).collect(),
         false => served
@@ -100,43 +101,42 @@ pub(super) fn resources(served: &Served, group: &str, version: &str) -> Option<V
 }
 
 /// Returns the `APIResourceList` entries of a kind: one for the resource, and one for each subresource.
-fn legacy_entries(kind: &'static Kind) -> Vec<Value> {
+fn legacy_entries(kind: &Kind) -> Vec<Value> {
     let mut entry = Map::new();
-    entry.insert("name", kind.plural.into());
-    entry.insert("singularName", kind.singular.into());
-    entry.insert("namespaced", kind.namespaced.into());
-    entry.insert("kind", kind.kind.into());
-    entry.insert("verbs", json!(kind.verbs));
+    entry.insert("name", kind.plural().into());
+    entry.insert("singularName", kind.singular().into());
+    entry.insert("namespaced", kind.namespaced().into());
+    entry.insert("kind", kind.kind().into());
+    entry.insert("verbs", json!(kind.verbs()));
     add_short_names_and_categories(&mut entry, kind);
-    if let Some(storage) = &kind.storage {
-        let stored = storage.other.as_ref().map_or(kind, |other| other.kind);
-        entry.insert("storageVersionHash", storage_hash(stored).into());
+    if kind.is_stored() {
+        entry.insert("storageVersionHash", storage_hash(kind.stored()).into());
     }
 
     let mut all = vec![Value::Object(entry)];
-    all.extend(kind.subresources.iter().map(|sub| legacy_subresource(kind, sub)));
+    all.extend(kind.subresources().iter().map(|sub| legacy_subresource(kind, sub)));
     all
 }
 
 /// Returns a hash that changes with the storage version. Storage migrators watch it.
 fn storage_hash(stored: &Kind) -> String {
-    let hash = Sha256::digest(format!("{}/{}/{}", stored.group, stored.version, stored.kind));
+    let hash = Sha256::digest(format!("{}/{}/{}", stored.group(), stored.version(), stored.kind()));
     STANDARD.encode(&hash[..STORAGE_HASH_BYTES])
 }
 
 fn add_short_names_and_categories(entry: &mut Map, kind: &Kind) {
-    if !kind.short_names.is_empty() {
-        entry.insert("shortNames", json!(kind.short_names));
+    if !kind.short_names().is_empty() {
+        entry.insert("shortNames", json!(kind.short_names()));
     }
-    if !kind.categories.is_empty() {
-        entry.insert("categories", json!(kind.categories));
+    if !kind.categories().is_empty() {
+        entry.insert("categories", json!(kind.categories()));
     }
 }
 
 fn legacy_subresource(kind: &Kind, sub: &Subresource) -> Value {
     let mut entry = json!({
-        "name": format!("{}/{}", kind.plural, sub.name), "singularName": "", "namespaced": kind.namespaced,
-        "kind": sub.kind, "verbs": sub.verbs,
+        "name": format!("{}/{}", kind.plural(), sub.name), "singularName": "", "namespaced": kind.namespaced(),
+        "kind": kind.body_kind(sub), "verbs": sub.verbs,
     });
     if !sub.version.is_empty() {
         entry["group"] = sub.group.into();
@@ -215,26 +215,26 @@ fn aggregated_group(served: &Served, group: &str, versions: &[&str]) -> Value {
     json!({ "metadata": metadata, "versions": versions.iter().map(version).collect::<Vec<_>>() })
 }
 
-fn aggregated_resource(kind: &'static Kind) -> Value {
-    let response_kind = json!({ "group": kind.group, "version": kind.version, "kind": kind.kind });
+fn aggregated_resource(kind: &Kind) -> Value {
+    let response_kind = json!({ "group": kind.group(), "version": kind.version(), "kind": kind.kind() });
     let mut entry = Map::new();
-    entry.insert("resource", kind.plural.into());
+    entry.insert("resource", kind.plural().into());
     entry.insert("responseKind", response_kind.clone());
-    entry.insert("scope", if kind.namespaced { "Namespaced" } else { "Cluster" }.into());
-    entry.insert("singularResource", kind.singular.into());
-    entry.insert("verbs", json!(kind.verbs));
+    entry.insert("scope", if kind.namespaced() { "Namespaced" } else { "Cluster" }.into());
+    entry.insert("singularResource", kind.singular().into());
+    entry.insert("verbs", json!(kind.verbs()));
     add_short_names_and_categories(&mut entry, kind);
 
     let subresource = |sub: &Subresource| {
         let response_kind = match sub.version {
-            "" => json!({ "group": kind.group, "version": kind.version, "kind": sub.kind }),
+            "" => json!({ "group": kind.group(), "version": kind.version(), "kind": kind.body_kind(sub) }),
             version => json!({ "group": sub.group, "version": version, "kind": sub.kind }),
         };
         json!({ "subresource": sub.name, "responseKind": response_kind, "verbs": sub.verbs })
     };
 
-    if !kind.subresources.is_empty() {
-        entry.insert("subresources", kind.subresources.iter().map(subresource).collect());
+    if !kind.subresources().is_empty() {
+        entry.insert("subresources", kind.subresources().iter().map(subresource).collect());
     }
     Value::Object(entry)
 }

@@ -13,7 +13,7 @@ use jiff::{Timestamp, ToSpan};
 
 use crate::http::body::ReplyBody;
 use crate::request::head::Head;
-use crate::response::{compress, header_value, plain, tagged};
+use crate::response::{header_value, plain};
 use crate::state::ServerState;
 use crate::state::catalog::Served;
 use crate::state::documents::Document;
@@ -38,17 +38,16 @@ pub(super) fn index(shared: &ServerState) -> Value {
 pub(super) fn v3(shared: &ServerState, head: &Head, path: &str) -> Result<Response<ReplyBody>, ApiError> {
     let documents = documents(shared);
     let document = documents.iter().find(|document| document.path == path).ok_or_else(ApiError::no_such_path)?;
-    let (media, bytes) = document.negotiate(head, V3_PROTOBUF)?;
 
     let requested_hash = head.query.get("hash");
     if requested_hash.is_some_and(|hash| hash != document.hash) {
-        let mut response = plain(301, media, ReplyBody::Full(Bytes::new()));
+        let mut response = plain(301, "application/json", ReplyBody::Full(Bytes::new()));
         let location = format!("/openapi/v3/{path}?hash={}", document.hash);
         response.headers_mut().insert(header::LOCATION, header_value(&location));
         return Ok(response);
     }
 
-    let mut response = tagged(head, media, bytes.clone(), &document.hash);
+    let mut response = document.respond(head, V3_PROTOBUF)?;
     if requested_hash.is_some() {
         response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("public, immutable"));
         response.headers_mut().insert(header::EXPIRES, header_value(&in_a_year(clock::now())));
@@ -63,22 +62,15 @@ fn in_a_year(now: Timestamp) -> String {
     then.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string()
 }
 
-/// Serves `/openapi/v2` as JSON, or as protobuf for older clients. This is the only document large enough to be cached
-/// compressed.
+/// Serves `/openapi/v2` as JSON, or as protobuf for older clients.
 pub(super) fn v2(served: &Served, head: &Head) -> Result<Response<ReplyBody>, ApiError> {
-    let document = served.v2.document.get_or_init(|| {
+    let document = served.v2.get_or_init(|| {
         let kinds: Vec<_> = served.catalog.kinds().map(openapi::Resource::from).collect();
         let document = openapi::v2(&kinds, GIT_VERSION);
         Document::new(String::new(), &document)
     });
 
-    let (media, bytes) = document.negotiate(head, V2_PROTOBUF)?;
-    if !compress::accepts_gzip(head) {
-        return Ok(tagged(head, media, bytes.clone(), &document.hash));
-    }
-
-    let zipped = served.v2.zipped[usize::from(media == V2_PROTOBUF.media)].get_or_init(|| compress::gzip_bytes(bytes));
-    Ok(compress::with_gzip_headers(tagged(head, media, zipped.clone(), &document.hash)))
+    document.respond(head, V2_PROTOBUF)
 }
 
 #[cfg(test)]

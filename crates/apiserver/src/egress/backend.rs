@@ -67,10 +67,10 @@ impl<'a> ProxyId<'a> {
 pub(crate) async fn find(shared: &Arc<ServerState>, target: &Target) -> Result<Backend, ApiError> {
     let view = shared.storage.read(Freshness::Linearizable).await?;
     let id = target.name.as_str();
-    let what = target.kind.singular;
+    let what = target.kind.singular();
     let named = ProxyId::of(id).ok_or_else(|| ApiError::bad_request(format!("invalid {what} request {id:?}")))?;
 
-    match target.kind.plural {
+    match target.kind.plural() {
         "services" => of_service(&view, &target.namespace, id, named),
         "nodes" => of_node(&view, named),
         _ => of_pod(&view, &target.namespace, named),
@@ -234,7 +234,7 @@ fn endpoints<'a>(slice: &'a Value, port: &str) -> impl Iterator<Item = (&'a Valu
     all.into_iter().flatten()
 }
 
-fn get(view: &View, kind: &'static api::kinds::Kind, namespace: &str, name: &str) -> Option<Value> {
+fn get(view: &View, kind: &api::kinds::Kind, namespace: &str, name: &str) -> Option<Value> {
     view.get(&object::key(kind, namespace, name)).map(|record| object::decode(record))
 }
 

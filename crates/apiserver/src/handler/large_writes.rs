@@ -42,7 +42,7 @@ async fn is_large(shared: &ServerState, Request { verb, target, body, .. }: &Req
     }
 
     let Ok(view) = shared.storage.read(Freshness::Any).await else { return false };
-    let stored = view.get(&object::key(target.kind, &target.namespace, &target.name));
+    let stored = view.get(&object::key(&target.kind, &target.namespace, &target.name));
     stored.is_some_and(|record| record.body.rendered_bound() > LARGE_BYTES)
 }
 

@@ -103,11 +103,11 @@ fn log_query(req: &MonitoringRequest<'_>, now: Timestamp) -> Result<LogQuery, Ap
 /// Resolves any name of a kind that kubectl accepts. An unknown name is returned unchanged.
 fn kind(req: &MonitoringRequest<'_>, name: &str) -> String {
     let served = req.shared.catalogs.current();
-    let is_named = |kind: &&'static api::kinds::Kind| {
-        let mut names = [kind.kind, kind.plural, kind.singular].into_iter().chain(kind.short_names.iter().copied());
+    let is_named = |kind: &&api::kinds::Kind| {
+        let mut names = [kind.kind(), kind.plural(), kind.singular()].into_iter().chain(kind.short_names());
         names.any(|known| known.eq_ignore_ascii_case(name))
     };
-    served.catalog.kinds().find(is_named).map_or_else(|| name.to_owned(), |kind| kind.kind.to_owned())
+    served.catalog.kinds().find(is_named).map_or_else(|| name.to_owned(), |kind| kind.kind().to_owned())
 }
 
 /// Returns a linearizable view, or the local view if there is no leader.

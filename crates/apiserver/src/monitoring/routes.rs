@@ -45,7 +45,7 @@ impl Endpoint {
             Self::Events => vec![EVENTS],
             Self::Applications => vec![PODS],
             Self::Audit => vec![AUDIT],
-            Self::StateMetrics => KINDS.iter().map(|one| ["list", one.kind.group, one.kind.plural, ""]).collect(),
+            Self::StateMetrics => KINDS.iter().map(|one| ["list", one.kind.group(), one.kind.plural(), ""]).collect(),
             Self::Network | Self::Problems | Self::Timeline => vec![NODES],
             // A pod's status has its node's address too.
             Self::Servers => vec![PODS, NODES],

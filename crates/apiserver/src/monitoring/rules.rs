@@ -32,7 +32,7 @@ const OBJECTS: (&str, &str) = ("monitoring.coreos.com", "PrometheusRule");
 const CLUSTER_WIDE: (&str, &str) = ("mesh.dev/cluster-rules", "true");
 
 /// Objects that hold rules.
-type Objects<'a> = Vec<(&'static Kind, &'a Arc<Record>)>;
+type Objects<'a> = Vec<(&'a Kind, &'a Arc<Record>)>;
 
 /// The rules that one user's query can use.
 pub(super) struct Store {
@@ -55,7 +55,7 @@ impl Store {
         }
 
         let catalog = self.shared.catalogs.current().catalog.clone();
-        let defined = catalog.kinds().find(|kind| (kind.group, kind.kind) == OBJECTS);
+        let defined = catalog.kinds().find(|kind| (kind.group(), kind.kind()) == OBJECTS);
         let prefix = defined.map(|kind| (kind, object::prefix(kind, "")));
 
         let file = self.view.get(&object::key(&CONFIG_MAP, FILES.0, FILES.1));

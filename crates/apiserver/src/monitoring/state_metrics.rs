@@ -179,12 +179,12 @@ impl Visibility {
         let kind = *self.kinds.entry(name).or_insert_with_key(|name| described_kind(name));
         let Some(kind) = kind else { return Some(i64::MIN) };
 
-        if !self.readable.contains_key(kind.plural) {
+        if !self.readable.contains_key(kind.plural()) {
             let readable = self.namespaces(kind).map(|names| Readable::only(&self.view, names));
-            self.readable.insert(kind.plural, readable.unwrap_or_default());
+            self.readable.insert(kind.plural(), readable.unwrap_or_default());
         }
 
-        match &self.readable[kind.plural] {
+        match &self.readable[kind.plural()] {
             Readable { namespaces: None, .. } => Some(i64::MIN),
             // A series of a cluster-scoped kind has no namespace, so only a cluster-wide permission shows it.
             Readable { created, .. } => Some(created.get(labels.get("namespace")?)?.time.as_millisecond()),
@@ -200,8 +200,8 @@ fn described_kind(metric: &str) -> Option<&'static Kind> {
 
 /// Returns the namespaces in which the user may list a kind. `None` means all.
 fn namespaces(authorizer: &dyn Authorizer, view: &View, user: &User, kind: &'static Kind) -> Option<BTreeSet<String>> {
-    let permission = ["list", kind.group, kind.plural, ""];
-    match (permissions::is_cluster_wide(authorizer, user, permission), kind.namespaced) {
+    let permission = ["list", kind.group(), kind.plural(), ""];
+    match (permissions::is_cluster_wide(authorizer, user, permission), kind.namespaced()) {
         (true, _) => None,
         (false, true) => Some(permissions::allowed(authorizer, view, user, permission).collect()),
         (false, false) => Some(BTreeSet::new()),
@@ -214,10 +214,10 @@ mod tests {
 
     #[test]
     fn every_object_metric_needs_the_permission_for_its_kind() {
-        let plural = |metric: &str| described_kind(metric).map(|kind| kind.plural);
+        let plural = |metric: &str| described_kind(metric).map(|kind| kind.plural());
         for objects in KINDS {
             for family in objects.families() {
-                assert_eq!(plural(family.name), Some(objects.kind.plural), "{}", family.name);
+                assert_eq!(plural(family.name), Some(objects.kind.plural()), "{}", family.name);
             }
         }
         assert_eq!(plural("mesh_volume_used_bytes"), Some("persistentvolumes"));

@@ -14,11 +14,11 @@ pub(crate) fn attributes<'a>(
     query: &'a Query,
 ) -> Attributes<'a> {
     let verb = verb.map_or("", Verb::as_str);
-    let kind = target.kind;
+    let kind = &target.kind;
     let selector = |name| query.get(name).unwrap_or_default();
 
-    let attrs = Attributes::resource(user, verb, kind.group, kind.plural, &target.namespace, &target.name);
+    let attrs = Attributes::resource(user, verb, kind.group(), kind.plural(), &target.namespace, &target.name);
     let subresource = target.sub.map_or("", |sub| sub.name);
-    let attrs = Attributes { version: kind.version, subresource, ..attrs };
+    let attrs = Attributes { version: kind.version(), subresource, ..attrs };
     attrs.with_selectors(selector("fieldSelector"), selector("labelSelector"))
 }

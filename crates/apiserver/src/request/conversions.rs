@@ -20,30 +20,30 @@ pub struct Conversions(pub(crate) Option<Arc<Mutex<ConversionCache>>>);
 #[derive(Debug, Default)]
 pub(crate) struct ConversionCache {
     /// Converted objects, keyed by target version and source JSON.
-    pub(crate) done: HashMap<(&'static str, String), Value>,
-    pub(crate) pending: Vec<(&'static Kind, Value)>,
+    pub(crate) done: HashMap<(String, String), Value>,
+    pub(crate) pending: Vec<(Kind, Value)>,
 }
 
 impl Conversions {
     /// Creates the state for a request on `kind`. It is empty unless the kind has a conversion webhook.
     #[must_use]
     pub fn of(kind: &Kind) -> Self {
-        Self(kind.hooks.custom.is_some_and(|custom| custom.converts).then(Arc::default))
+        Self(kind.custom().is_some_and(|custom| custom.converts).then(Arc::default))
     }
 
     /// Converts `object` to the version of `kind`.
     ///
     /// # Errors
     /// Fails if the conversion is still pending. See [`Self::fetch`].
-    fn to(&self, kind: &'static Kind, object: &mut Value) -> Result<(), ApiError> {
+    fn to(&self, kind: &Kind, object: &mut Value) -> Result<(), ApiError> {
         let Some(cache) = self.0.as_ref().filter(|_| needs_conversion(kind, object)) else { return Ok(()) };
         let mut cache = cache.lock();
-        if let Some(done) = cache.done.get(&(kind.version, object.to_string())) {
+        if let Some(done) = cache.done.get(&(kind.version().to_owned(), object.to_string())) {
             done.clone_into(object);
             return Ok(());
         }
 
-        cache.pending.push((kind, object.clone()));
+        cache.pending.push((kind.clone(), object.clone()));
         Err(ApiError::internal("an object has yet to be converted"))
     }
 
@@ -51,7 +51,7 @@ impl Conversions {
     ///
     /// # Errors
     /// See [`Self::to`].
-    pub(crate) fn served(&self, kind: &'static Kind, object: &mut Value) -> Result<(), ApiError> {
+    pub(crate) fn served(&self, kind: &Kind, object: &mut Value) -> Result<(), ApiError> {
         self.to(kind, object)?;
         kind.from_storage(object);
         Ok(())
@@ -61,7 +61,7 @@ impl Conversions {
     ///
     /// # Errors
     /// See [`Self::to`].
-    pub(crate) fn stored(&self, kind: &'static Kind, object: &mut Value) -> Result<(), ApiError> {
+    pub(crate) fn stored(&self, kind: &Kind, object: &mut Value) -> Result<(), ApiError> {
         self.to(kind.stored(), object)?;
         kind.to_storage(object);
         Ok(())
@@ -80,7 +80,7 @@ impl Request {
     /// Fails if the conversion is still pending.
     pub(crate) fn served(&self, record: &Record) -> Result<Value, ApiError> {
         let mut object = object::decode(record);
-        self.conversions.served(self.target.kind, &mut object)?;
+        self.conversions.served(&self.target.kind, &mut object)?;
         Ok(object)
     }
 
@@ -89,11 +89,11 @@ impl Request {
     /// # Errors
     /// Fails if the conversion is still pending.
     pub(crate) fn to_storage(&self, object: &mut Value) -> Result<(), ApiError> {
-        self.conversions.stored(self.target.kind, object)
+        self.conversions.stored(&self.target.kind, object)
     }
 }
 
 /// Returns whether `object` needs a webhook to be converted to `kind`.
 pub(crate) fn needs_conversion(kind: &Kind, object: &Value) -> bool {
-    kind.hooks.custom.is_some_and(|custom| custom.converts) && text(object, "/apiVersion") != kind.api_version()
+    kind.custom().is_some_and(|custom| custom.converts) && text(object, "/apiVersion") != kind.api_version()
 }

@@ -7,6 +7,7 @@ use api::kinds::custom_resource_definition::CUSTOM_RESOURCE_DEFINITION;
 use api::kinds::ip_address::IP_ADDRESS;
 use api::kinds::{Kind, NameRule, Subresource};
 use api::object_meta::{self, NameCheck};
+use api::schema::Cursor;
 use api::status::Status;
 use api::strict::{self, DecodeError, Mode};
 use api::type_info::{self, Type};
@@ -28,8 +29,8 @@ pub fn parse(request: &Request) -> Result<Value, ApiError> {
     read(request, None).map(|(value, _)| value)
 }
 
-/// Returns the body as JSON, and its duplicate fields. `ty` is the expected type.
-fn read(request: &Request, ty: Option<&'static Type>) -> Result<(Value, Vec<String>), ApiError> {
+/// Returns the body as JSON, and its duplicate fields. `schema` is the expected one.
+fn read(request: &Request, schema: Option<Cursor<'_>>) -> Result<(Value, Vec<String>), ApiError> {
     let body = match &request.body {
         Body::Decoded(value) => return Ok((value.clone(), Vec::new())),
         Body::Encoded(bytes) => bytes,
@@ -39,21 +40,21 @@ fn read(request: &Request, ty: Option<&'static Type>) -> Result<(Value, Vec<Stri
             let value = api::protobuf::decode(body).map_err(|e| malformed("protobuf", &e))?;
             Ok((value, Vec::new()))
         }
-        BodyType::Yaml | BodyType::Apply => read_yaml(body, request.body_type, ty),
+        BodyType::Yaml | BodyType::Apply => read_yaml(body, request.body_type, schema),
         _ => strict::parse(body).map_err(|e| malformed("json", &e)),
     }
 }
 
 /// Clients often send JSON with a YAML content type. Try the faster JSON parser first, and fall back to YAML on any
 /// problem.
-fn read_yaml(body: &[u8], body_type: BodyType, ty: Option<&'static Type>) -> Result<(Value, Vec<String>), ApiError> {
+fn read_yaml(body: &[u8], body_type: BodyType, schema: Option<Cursor<'_>>) -> Result<(Value, Vec<String>), ApiError> {
     if body.first() == Some(&b'{')
         && let Ok((value, field_errors)) = strict::parse(body)
         && field_errors.is_empty()
     {
         return Ok((value, field_errors));
     }
-    let found = yaml::parse(body, ty);
+    let found = yaml::parse(body, schema);
     found.map_err(|why| match body_type {
         BodyType::Apply => ApiError::bad_request(format!("error decoding YAML: {YAML_ERROR}: {why}")),
         _ => malformed("yaml", &format_args!("{YAML_ERROR}: {why}")),
@@ -69,16 +70,16 @@ fn malformed(what: &str, error: &dyn std::fmt::Display) -> ApiError {
 /// # Errors
 /// 400 if it is malformed, or if its kind does not match the path.
 pub fn object(request: &Request, mode: Mode) -> Result<Value, ApiError> {
-    let kind = request.target.kind;
+    let kind = &request.target.kind;
     let sub = request.target.sub;
     let ty = type_of(kind, sub);
 
-    let (mut object, duplicate) = read(request, ty)?;
+    let (mut object, duplicate) = read(request, schema_of(kind, sub))?;
     request.audit.identify(&object);
 
     let (group, version, name) = match sub.filter(|sub| !sub.version.is_empty()) {
         Some(sub) => (sub.group, sub.version, sub.kind),
-        None => (kind.group, kind.version, sub.map_or(kind.kind, |sub| sub.kind)),
+        None => (kind.group(), kind.version(), sub.map_or(kind.kind(), |sub| kind.body_kind(sub))),
     };
     if object.is_object() {
         if request.body_type == BodyType::Apply {
@@ -88,7 +89,7 @@ pub fn object(request: &Request, mode: Mode) -> Result<Value, ApiError> {
     }
 
     let conformed = match is_full_object(kind, sub) {
-        true if request.body_type == BodyType::Apply && kind.hooks.custom.is_none() => {
+        true if request.body_type == BodyType::Apply && kind.custom().is_none() => {
             strict::conform_config(&mut object, ty)
         }
         true => kind.conform(&mut object),
@@ -116,11 +117,15 @@ pub fn object(request: &Request, mode: Mode) -> Result<Value, ApiError> {
 
 /// Returns whether the body is the full object, as it is for `status`.
 fn is_full_object(kind: &Kind, sub: Option<&Subresource>) -> bool {
-    sub.is_none_or(|sub| sub.type_name == kind.type_name)
+    sub.is_none_or(|sub| kind.is_body_of(sub))
 }
 
 fn type_of(kind: &Kind, sub: Option<&Subresource>) -> Option<&'static Type> {
     if is_full_object(kind, sub) { kind.ty() } else { type_info::ty(sub.map_or("", |sub| sub.type_name)) }
+}
+
+fn schema_of<'a>(kind: &'a Kind, sub: Option<&Subresource>) -> Option<Cursor<'a>> {
+    if is_full_object(kind, sub) { kind.schema() } else { type_of(kind, sub).map(Cursor::from) }
 }
 
 /// Combines the duplicate keys of a YAML body into one error.
@@ -255,7 +260,7 @@ pub fn check_name_and_namespace(target: &Target, object: &mut Value) -> Result<(
 /// # Errors
 /// 400 if the object has a different namespace.
 pub(crate) fn check_namespace(target: &Target, object: &mut Value) -> Result<(), ApiError> {
-    if !target.kind.namespaced {
+    if !target.kind.namespaced() {
         // Helm charts often set a namespace on every object. Ignore it for cluster-scoped kinds.
         meta::set(object, "namespace", None);
         return Ok(());
@@ -310,7 +315,7 @@ pub fn validate(kind: &Kind, object: &Value) -> Result<(), ApiError> {
 
 /// Validates the metadata of a new object, or of a kind's Scale.
 pub(crate) fn check_metadata(kind: &Kind, object: &Value, errors: &mut Errors) {
-    object_meta::validate(object, kind.namespaced, name_check(kind), errors);
+    object_meta::validate(object, kind.namespaced(), name_check(kind), errors);
     check_fixed_name(kind, object, errors);
     if restricts_finalizer_names(kind) {
         object_meta::check_finalizer_names(object, None, errors);
@@ -319,13 +324,13 @@ pub(crate) fn check_metadata(kind: &Kind, object: &Value, errors: &mut Errors) {
 
 fn check_fixed_name(kind: &Kind, object: &Value, errors: &mut Errors) {
     let prefix = meta::generate_name(object);
-    if !prefix.is_empty() && FIXED_NAMES.iter().any(|fixed| std::ptr::eq(*fixed, kind)) {
+    if !prefix.is_empty() && FIXED_NAMES.iter().any(|fixed| fixed.is(kind)) {
         errors.invalid(&Path::new("metadata").child("generateName"), prefix, "a name of this kind cannot be generated");
     }
 }
 
 fn restricts_finalizer_names(kind: &Kind) -> bool {
-    kind.hooks.custom.is_none() && !LENIENT.contains(&kind.group) && (kind.group, kind.kind) != ("", "Event")
+    kind.custom().is_none() && !LENIENT.contains(&kind.group()) && (kind.group(), kind.kind()) != ("", "Event")
 }
 
 /// Validates an update. `part` is the subresource, or empty.
@@ -339,9 +344,9 @@ pub fn check_update(kind: &Kind, part: &str, new: &Value, old: &Value, errors: &
         object_meta::check_finalizer_names(new, Some(old), errors);
     }
     kind.validate(new, Some(old), errors);
-    match kind.hooks.validate_subresource.filter(|_| !part.is_empty()) {
+    match kind.hooks().validate_subresource.filter(|_| !part.is_empty()) {
         Some(validate) => validate(part, new, old, errors),
-        None => (kind.hooks.validate_update)(new, old, errors),
+        None => (kind.hooks().validate_update)(new, old, errors),
     }
 }
 
@@ -382,11 +387,11 @@ pub(crate) fn check_depth(kind: &Kind, new: &Value, old: Option<&Value>) -> Resu
 /// # Errors
 /// 422 if `errors` is not empty.
 pub fn reject_if_invalid(kind: &Kind, name: &str, errors: &Errors) -> Result<(), ApiError> {
-    if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid(kind.group, kind.kind, name, errors)) }
+    if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid(kind.group(), kind.kind(), name, errors)) }
 }
 
 fn name_check(kind: &Kind) -> NameCheck {
-    match kind.name_rule {
+    match kind.name_rule() {
         NameRule::DnsLabel => |name, prefix| names::dns1123_label(&name_to_validate(name, prefix)),
         NameRule::DnsSubdomain => |name, prefix| names::dns1123_subdomain(&name_to_validate(name, prefix)),
         NameRule::PathSegment => |name, prefix| match prefix {

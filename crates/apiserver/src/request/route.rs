@@ -19,7 +19,7 @@ pub const PROXY: &str = "proxy";
 #[derive(Clone, Debug)]
 pub struct Target {
     /// The kind.
-    pub kind: &'static Kind,
+    pub kind: Kind,
     /// The subresource, if any.
     pub sub: Option<&'static Subresource>,
     /// The namespace. Empty for all namespaces and for cluster-scoped kinds.
@@ -30,8 +30,8 @@ pub struct Target {
 
 impl Target {
     /// Creates a target without a subresource.
-    pub fn new(kind: &'static Kind, namespace: impl Into<String>, name: impl Into<String>) -> Self {
-        Self { kind, sub: None, namespace: namespace.into(), name: name.into() }
+    pub fn new(kind: &Kind, namespace: impl Into<String>, name: impl Into<String>) -> Self {
+        Self { kind: kind.clone(), sub: None, namespace: namespace.into(), name: name.into() }
     }
 
     /// Returns the verb for an HTTP method on this target.
@@ -55,8 +55,10 @@ impl Target {
     /// Returns the target's URL path.
     #[must_use]
     pub fn path(&self) -> String {
-        let Kind { group, version, plural, namespaced, .. } = *self.kind;
-        let namespace = if namespaced { self.namespace.as_str() } else { "" };
+        let group = self.kind.group();
+        let version = self.kind.version();
+        let plural = self.kind.plural();
+        let namespace = if self.kind.namespaced() { self.namespace.as_str() } else { "" };
         let segments = [
             if group.is_empty() { "api" } else { "apis" },
             group,
@@ -84,7 +86,7 @@ impl Target {
             query.set("fieldSelector", &format!("metadata.name={}", self.name));
             self.name.clear();
         }
-        if !self.kind.namespaced {
+        if !self.kind.namespaced() {
             self.namespace.clear();
         }
         self
@@ -94,8 +96,8 @@ impl Target {
     /// except `scale`.
     #[must_use]
     pub fn has_tables(&self) -> bool {
-        let whole = self.sub.is_none_or(|sub| sub.name == "scale" || sub.type_name == self.kind.type_name);
-        self.kind.verbs.contains(&"get") && whole
+        let whole = self.sub.is_none_or(|sub| sub.name == "scale" || self.kind.is_body_of(sub));
+        self.kind.verbs().contains(&"get") && whole
     }
 
     /// Returns whether the target supports `verb`.
@@ -105,14 +107,14 @@ impl Target {
             return self.is_proxy();
         }
 
-        let verbs = self.sub.map_or(self.kind.verbs, |sub| sub.verbs);
+        let verbs = self.sub.map_or(self.kind.verbs(), |sub| sub.verbs);
         if !verbs.contains(&verb.as_str()) {
             return false;
         }
 
         // A request for all namespaces can only read, or create an object that is not stored.
-        let spans_namespaces = self.kind.namespaced && self.namespace.is_empty();
-        let is_virtual_create = self.kind.storage.is_none() && verb == Verb::Create;
+        let spans_namespaces = self.kind.namespaced() && self.namespace.is_empty();
+        let is_virtual_create = !self.kind.is_stored() && verb == Verb::Create;
         !spans_namespaces || verb.reads() || is_virtual_create
     }
 }
@@ -165,18 +167,18 @@ fn in_group(catalog: &Catalog, group: &str, version: &str, rest: &[&str]) -> Opt
     };
 
     let kind = catalog.by_resource(group, version, plural)?;
-    let scope_matches = kind.namespaced || namespace.is_empty();
+    let scope_matches = kind.namespaced() || namespace.is_empty();
     let target = |name: &str| scope_matches.then(|| Target::new(kind, namespace, name));
 
     match rest {
         [] => target(""),
-        [name] => target(name).filter(|found| !kind.namespaced || !found.namespace.is_empty()),
+        [name] => target(name).filter(|found| !kind.namespaced() || !found.namespace.is_empty()),
         [name, sub] => {
-            with_subresource(target(name).filter(|found| !kind.namespaced || !found.namespace.is_empty())?, sub)
+            with_subresource(target(name).filter(|found| !kind.namespaced() || !found.namespace.is_empty())?, sub)
         }
         // The remaining segments are the proxied path.
         // The path must have a namespace exactly if the kind is namespaced.
-        [name, sub @ PROXY, ..] if kind.namespaced != namespace.is_empty() => with_subresource(target(name)?, sub),
+        [name, sub @ PROXY, ..] if kind.namespaced() != namespace.is_empty() => with_subresource(target(name)?, sub),
         _ => None,
     }
 }
@@ -197,7 +199,7 @@ mod tests {
         }
         let found = found
             .as_ref()
-            .map(|t| (t.kind.plural, t.sub.map_or("", |s| s.name), t.namespace.as_str(), t.name.as_str()));
+            .map(|t| (t.kind.plural(), t.sub.map_or("", |s| s.name), t.namespace.as_str(), t.name.as_str()));
         assert_eq!(found, expect, "{path}");
     }
 
@@ -207,7 +209,7 @@ mod tests {
         assert!(strip_watch_segment(&mut segments), "{path}");
         let target = target(&Catalog::built_in(), &segments).expect("there").into_watch(&mut query);
         assert_eq!(target.verb(&Method::GET, &query), Some(Verb::Watch));
-        assert_eq!((target.kind.plural, target.namespace.as_str(), query.get("fieldSelector")), expect, "{path}");
+        assert_eq!((target.kind.plural(), target.namespace.as_str(), query.get("fieldSelector")), expect, "{path}");
     }
 
     #[test]

@@ -23,7 +23,7 @@ pub struct Selection {
     labels: Option<Labels>,
     fields: Option<Fields>,
     /// The storage version, if it is built in.
-    built_in: Option<&'static Kind>,
+    built_in: Option<Kind>,
     /// Whether a selected field may be missing from stored records, because it belongs to another version or was added
     /// to the CRD later. Records must then be converted before they are matched.
     pub needs_conversion: bool,
@@ -39,7 +39,7 @@ impl Selection {
     ///
     /// # Errors
     /// 400 if a selector is malformed or uses an unsupported field.
-    pub fn of(kind: &'static Kind, namespace: &str, query: &Query) -> Result<Self, ApiError> {
+    pub fn of(kind: &Kind, namespace: &str, query: &Query) -> Result<Self, ApiError> {
         let labels = query.get("labelSelector").map(Labels::parse).transpose().map_err(bad)?;
         let fields = query.get("fieldSelector").map(|text| fields(kind, text)).transpose()?;
 
@@ -58,7 +58,7 @@ impl Selection {
         };
         let name = fields.as_ref().and_then(|fields| fields.exact("metadata.name"));
         let prefix = match name {
-            Some(name) if !kind.namespaced || !namespace.is_empty() => object::key(kind, namespace, name),
+            Some(name) if !kind.namespaced() || !namespace.is_empty() => object::key(kind, namespace, name),
             _ => object::prefix(kind, namespace),
         };
         let index = fields.as_ref().and_then(|fields| indexed(kind, fields));
@@ -66,15 +66,15 @@ impl Selection {
         let is_metadata = |name: &str| name.starts_with("metadata.");
         let selects_own_field =
             fields.iter().flat_map(|fields| &fields.0).any(|requirement| !is_metadata(&requirement.field));
-        let needs_conversion = selects_own_field
-            && kind.hooks.custom.is_some_and(|custom| custom.has_changed || !std::ptr::eq(kind.stored(), kind));
-        let built_in = kind.hooks.custom.is_none().then(|| kind.stored());
+        let needs_conversion =
+            selects_own_field && kind.custom().is_some_and(|custom| custom.has_changed || !kind.is_storage_version());
+        let built_in = kind.custom().is_none().then(|| kind.stored().clone());
         Ok(Self { scope: Scope { prefix, index }, labels, fields, built_in, needs_conversion })
     }
 
     /// Selects a whole collection.
     #[must_use]
-    pub fn all(kind: &'static Kind, namespace: &str) -> Self {
+    pub fn all(kind: &Kind, namespace: &str) -> Self {
         let scope = Scope { prefix: object::prefix(kind, namespace), index: None };
         Self { scope, labels: None, fields: None, built_in: None, needs_conversion: false }
     }
@@ -102,7 +102,7 @@ impl Selection {
     fn matches_fields(&self, fields: &Fields, record: &Record) -> bool {
         let is_recorded = |name: &str| record.fields.iter().any(|(field, _)| **field == *name);
 
-        match self.built_in {
+        match &self.built_in {
             Some(kind) if !fields.0.iter().all(|requirement| is_recorded(&requirement.field)) => {
                 fields.matches(&object::fields(kind, &object::decode(record)))
             }
@@ -116,7 +116,7 @@ fn bad(error: impl std::fmt::Display) -> ApiError {
 }
 
 /// Parses a field selector and maps its field labels to the stored ones.
-fn fields(kind: &'static Kind, text: &str) -> Result<Fields, ApiError> {
+fn fields(kind: &Kind, text: &str) -> Result<Fields, ApiError> {
     let mut fields = Fields::parse(text).map_err(bad)?;
     fields.check(|label| stored_label(kind, label).is_some()).map_err(bad)?;
 
@@ -129,15 +129,15 @@ fn fields(kind: &'static Kind, text: &str) -> Result<Fields, ApiError> {
 }
 
 /// Returns the name under which records store a selectable field, or `None` if the kind does not support it.
-fn stored_label(kind: &'static Kind, label: &str) -> Option<&'static str> {
+fn stored_label<'a>(kind: &'a Kind, label: &str) -> Option<&'a str> {
     match label {
         "metadata.name" => Some("metadata.name"),
-        "metadata.namespace" if kind.namespaced => Some("metadata.namespace"),
-        other => kind.field(other).map(|field| field.stored),
+        "metadata.namespace" if kind.namespaced() => Some("metadata.namespace"),
+        other => kind.stored_field(other),
     }
 }
 
 /// Returns the index name and value to scan, if the selector matches an indexed field exactly.
-fn indexed(kind: &'static Kind, fields: &Fields) -> Option<(Arc<str>, Arc<str>)> {
-    kind.stored().indexes.iter().find_map(|index| Some((index.name.into(), fields.exact(index.name)?.into())))
+fn indexed(kind: &Kind, fields: &Fields) -> Option<(Arc<str>, Arc<str>)> {
+    kind.stored().indexes().iter().find_map(|index| Some((index.name.into(), fields.exact(index.name)?.into())))
 }

@@ -1,7 +1,8 @@
-//! A shared cache of encoded watch events, Table rows and metadata views. Eviction is FIFO and bounded by bytes,
+//! A shared cache of encoded watch events, Table rows and metadata views. Eviction is FIFO, by bytes and by age,
 //! because all watchers need an encoding at about the same time and rarely again.
 
 use std::collections::{HashMap, VecDeque};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -17,6 +18,9 @@ const MAX_ENTRY_BYTES: usize = 1 << 20;
 
 /// Watch events get this fraction of the cache. Every write adds one, so they would otherwise always fill it.
 const EVENT_SHARE: usize = 8;
+
+/// An entry stays for one to two of these periods. Otherwise one list of large objects would fill the cache permanently.
+const EXPIRY_PERIOD: Duration = Duration::from_secs(60);
 
 /// The representation that is encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -36,8 +40,7 @@ pub struct CacheKey {
     pub key: Key,
     /// The revision of the record or of its deletion.
     pub revision: Revision,
-    /// The served version, as the address of its `Kind`. A custom resource gets a new `Kind` whenever its schema
-    /// changes.
+    /// The served version; see [`api::kinds::Kind::cache_key`].
     pub kind: usize,
     /// The representation.
     pub form: Form,
@@ -56,6 +59,8 @@ pub struct Cache {
 struct Fifo {
     entries: HashMap<CacheKey, Bytes>,
     order: VecDeque<CacheKey>,
+    /// How many entries at the front of `order` were there at the last expiry.
+    old: usize,
     bytes: usize,
     max_bytes: usize,
 }
@@ -83,6 +88,15 @@ impl Cache {
         }
         bytes
     }
+
+    /// Drops old entries periodically. Never returns.
+    pub(crate) async fn expire(&self) {
+        loop {
+            clock::tick(EXPIRY_PERIOD).await;
+            self.events.lock().expire();
+            self.others.lock().expire();
+        }
+    }
 }
 
 impl Fifo {
@@ -95,9 +109,25 @@ impl Fifo {
         self.order.push_back(key);
         self.bytes += cost;
 
-        while self.bytes > self.max_bytes {
-            let Some(oldest) = self.order.pop_front() else { return };
-            self.bytes -= self.entries.remove(&oldest).map_or(0, |bytes| bytes.len() + ENTRY_OVERHEAD);
+        while self.bytes > self.max_bytes && !self.order.is_empty() {
+            self.pop();
+        }
+    }
+
+    fn pop(&mut self) {
+        let Some(oldest) = self.order.pop_front() else { return };
+        self.bytes -= self.entries.remove(&oldest).map_or(0, |bytes| bytes.len() + ENTRY_OVERHEAD);
+        self.old = self.old.saturating_sub(1);
+    }
+
+    fn expire(&mut self) {
+        while self.old > 0 {
+            self.pop();
+        }
+
+        self.old = self.order.len();
+        if self.old == 0 {
+            *self = Self { max_bytes: self.max_bytes, ..Self::default() };
         }
     }
 }
@@ -136,5 +166,19 @@ mod tests {
         }
         assert_eq!(cache.events.lock().entries.len(), 100);
         assert_eq!(cache.get(key(0), Bytes::new), "listed");
+    }
+
+    #[test]
+    fn an_entry_survives_one_expiry_but_not_two() {
+        let mut fifo = Fifo { max_bytes: 1 << 20, ..Fifo::default() };
+        fifo.put(key(1), Bytes::new());
+        fifo.expire();
+        fifo.put(key(2), Bytes::new());
+        assert_eq!(fifo.order, [key(1), key(2)]);
+
+        fifo.expire();
+        assert_eq!(fifo.order, [key(2)]);
+        fifo.expire();
+        assert_eq!((fifo.entries.capacity(), fifo.bytes), (0, 0));
     }
 }

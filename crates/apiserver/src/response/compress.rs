@@ -1,9 +1,10 @@
 //! Compresses large responses with gzip if the client accepts it.
 
-use std::io::Write;
+use std::io::{Read, Write};
 
 use bytes::Bytes;
 use flate2::Compression;
+use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
 use futures::{StreamExt, stream};
 use http::{HeaderValue, Response, header};
@@ -58,6 +59,13 @@ pub(crate) fn gzip_bytes(bytes: &[u8]) -> Bytes {
     let mut encoder = encoder();
     encoder.write_all(bytes).expect("writing into memory does not fail");
     encoder.finish().expect("writing into memory does not fail").into()
+}
+
+/// The inverse of [`gzip_bytes`].
+pub(crate) fn gunzip(compressed: &[u8]) -> Bytes {
+    let mut bytes = Vec::new();
+    GzDecoder::new(compressed).read_to_end(&mut bytes).expect("this process has compressed the bytes");
+    bytes.into()
 }
 
 /// Compresses a stream chunk by chunk.

@@ -32,7 +32,7 @@ pub struct Renderer {
     /// The shared encoding cache.
     pub cache: Arc<Cache>,
     /// The kind of the objects in the response.
-    pub kind: &'static Kind,
+    pub kind: Kind,
     /// The negotiated format.
     pub format: Format,
     /// What Table rows include in addition to their cells.
@@ -48,19 +48,19 @@ impl Renderer {
     /// 400 for an invalid `includeObject`.
     pub fn new(
         cache: &Arc<Cache>,
-        kind: &'static Kind,
+        kind: &Kind,
         format: Format,
         query: &Query,
         now: Timestamp,
     ) -> Result<Self, ApiError> {
         let include = table::Include::parse(query.get("includeObject"))?;
-        Ok(Self { cache: Arc::clone(cache), kind, format, include, now })
+        Ok(Self { cache: Arc::clone(cache), kind: kind.clone(), format, include, now })
     }
 
     /// Returns whether the stored bytes can be sent unchanged.
     fn verbatim(&self) -> bool {
-        let stored = self.kind.storage.as_ref().is_some_and(|s| s.other.is_none());
-        let has_changed = self.kind.hooks.custom.is_some_and(|custom| custom.has_changed);
+        let stored = self.kind.is_storage_version();
+        let has_changed = self.kind.custom().is_some_and(|custom| custom.has_changed);
         stored && !has_changed && self.format == Format::default()
     }
 
@@ -70,7 +70,7 @@ impl Renderer {
         match object {
             Object::Stored(record) if self.verbatim() => record.render(),
             Object::Stored(record) if self.format.encoding == Encoding::Protobuf => self.envelope(record),
-            Object::Stored(record) => self.value(&object::served(self.kind, record)),
+            Object::Stored(record) => self.value(&object::served(&self.kind, record)),
             Object::Served(value) => self.value(value),
         }
     }
@@ -78,10 +78,10 @@ impl Renderer {
     /// Renders a served object in the negotiated shape and encoding.
     fn value(&self, object: &Value) -> Bytes {
         match self.format.shape {
-            Shape::Table(version) if is_kind(self.kind, object) => {
+            Shape::Table(version) if is_kind(&self.kind, object) => {
                 encode(self.format.encoding, &table::of_one(self, version, object))
             }
-            Shape::Partial(version) if is_kind(self.kind, object) => {
+            Shape::Partial(version) if is_kind(&self.kind, object) => {
                 encode(self.format.encoding, &partial(version, object))
             }
             _ => encode(self.format.encoding, object),
@@ -108,14 +108,14 @@ impl Renderer {
     }
 
     fn key(&self, record: &Record, revision: Revision, form: Form) -> CacheKey {
-        let kind = std::ptr::from_ref(self.kind).addr();
+        let kind = self.kind.cache_key();
         CacheKey { key: Arc::clone(&record.key), revision, kind, form, format: self.format }
     }
 }
 
 /// Returns whether `object` is of the requested kind. Other objects, such as a Status, are rendered as they are.
 fn is_kind(kind: &Kind, object: &Value) -> bool {
-    object["kind"] == kind.kind
+    object["kind"] == kind.kind()
 }
 
 /// Returns the `PartialObjectMetadata` of an object.

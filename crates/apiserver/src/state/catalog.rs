@@ -34,7 +34,7 @@ pub struct Served {
     /// The aggregated discovery documents.
     pub(crate) aggregated: OnceLock<Aggregated>,
     /// The OpenAPI v2 document.
-    pub(crate) v2: Arc<documents::V2Cache>,
+    pub(crate) v2: Arc<OnceLock<Document>>,
     /// The group versions that are not in the catalog, such as those of extension servers, highest priority first.
     pub(crate) extensions: Arc<Vec<GroupDiscovery>>,
     /// The names of terminating CRDs. Objects of their kinds cannot be created.
@@ -67,7 +67,7 @@ pub struct Catalogs {
 struct Definition {
     key: store::Key,
     at: Revision,
-    kinds: Vec<&'static Kind>,
+    kinds: Vec<Kind>,
     terminating: Option<String>,
 }
 
@@ -78,9 +78,20 @@ impl Definition {
         Self { key: record.key.clone(), at: record.modified, kinds: custom::kinds(&object), terminating }
     }
 
+    /// Most updates change only the status or the metadata, and can keep the compiled schemas.
+    fn updated(self, record: &store::Record) -> Self {
+        let new = Self::read(record);
+        if are_same(self.kinds.iter(), new.kinds.iter()) { Self { kinds: self.kinds, ..new } } else { new }
+    }
+
     fn is(&self, record: &store::Record) -> bool {
         self.key == record.key && self.at == record.modified
     }
+}
+
+/// Returns whether two lists have the same kinds in the same order.
+fn are_same<'a>(mut one: impl Iterator<Item = &'a Kind>, mut other: impl Iterator<Item = &'a Kind>) -> bool {
+    one.all(|kind| other.next().is_some_and(|other| other.is(kind))) && other.next().is_none()
 }
 
 /// The revision and CRDs that the current catalog was built from.
@@ -138,17 +149,20 @@ impl Catalogs {
         let mut known = std::mem::take(&mut seen.definitions).into_iter().peekable();
         for record in records() {
             while known.next_if(|known| known.key < record.key).is_some() {}
-            let unchanged = known.next_if(|known| known.is(record));
-            seen.definitions.push(unchanged.unwrap_or_else(|| Definition::read(record)));
+            seen.definitions.push(match known.next_if(|known| known.key == record.key) {
+                Some(known) if known.is(record) => known,
+                Some(known) => known.updated(record),
+                None => Definition::read(record),
+            });
         }
 
-        let custom = seen.definitions.iter().flat_map(|definition| definition.kinds.iter().copied());
+        let custom = seen.definitions.iter().flat_map(|definition| definition.kinds.iter().cloned());
         let catalog = Arc::new(Catalog::new(custom, has_additions));
         let terminating: Arc<[String]> =
             seen.definitions.iter().filter_map(|definition| definition.terminating.clone()).collect();
 
         let current = self.current.load();
-        if !catalog.kinds().map(std::ptr::from_ref).eq(current.catalog.kinds().map(std::ptr::from_ref)) {
+        if !are_same(catalog.kinds(), current.catalog.kinds()) {
             self.current.store(Arc::new(Served::new(catalog.clone(), current.extensions.clone(), terminating)));
             self.changed.send_replace(catalog);
         } else if current.terminating != terminating {
@@ -204,6 +218,7 @@ async fn follow(shared: &ServerState, scope: Scope) {
                     let Some(first) = batch.first() else { continue };
                     let Ok(view) = shared.storage.read(Freshness::AtLeast(first.revision)).await else { break };
                     shared.catalogs.refresh(&view);
+                    shared.metrics.retain(&shared.catalogs.current().catalog);
                 }
             }
         }

@@ -8,22 +8,24 @@ use api::kinds::Kind;
 use api_json::Value;
 use api_openapi::openapi::{self, Protobuf};
 use bytes::Bytes;
-use http::header;
+use http::{Response, header};
 use parking_lot::Mutex;
 
 use crate::http::accept::{Encoding, ranges};
+use crate::http::body::ReplyBody;
 use crate::request::head::Head;
-use crate::response::{hash, render};
+use crate::response::{compress, hash, render, tagged};
 use crate::status::ApiError;
 use crate::version::GIT_VERSION;
 
-/// A document in JSON and protobuf, identified by the hash of the JSON.
+/// A document in JSON and protobuf, identified by the hash of the JSON. Both are stored compressed, because some
+/// operators' documents are megabytes long, and nearly all clients accept gzip.
 #[derive(Debug)]
 pub(crate) struct Document {
     pub(crate) path: String,
-    pub(crate) json: Bytes,
+    json: Bytes,
     pub(crate) hash: String,
-    /// Encoded lazily, because few clients request it and some operators' documents are megabytes long.
+    /// Encoded lazily, because few clients request it.
     protobuf: OnceLock<Bytes>,
 }
 
@@ -36,16 +38,27 @@ impl PartialEq for Document {
 impl Document {
     pub(crate) fn new(path: String, document: &Value) -> Self {
         let json = render::encode(Encoding::Json, document);
-        Self { path, hash: hash(&json), json, protobuf: OnceLock::new() }
+        Self { path, hash: hash(&json), json: compact(&json), protobuf: OnceLock::new() }
     }
 
     fn protobuf(&self, protobuf: Protobuf) -> &Bytes {
-        let encode = || (protobuf.encode)(&serde_json::from_slice(&self.json).unwrap_or_default()).into();
-        self.protobuf.get_or_init(encode)
+        self.protobuf.get_or_init(|| {
+            let document = serde_json::from_slice(&compress::gunzip(&self.json)).unwrap_or_default();
+            compact(&(protobuf.encode)(&document))
+        })
     }
 
-    /// Returns the `Content-Type` and the bytes of the encoding that the client accepts.
-    pub(crate) fn negotiate(&self, head: &Head, protobuf: Protobuf) -> Result<(&'static str, &Bytes), ApiError> {
+    /// Returns the response in the encoding that the client accepts.
+    pub(crate) fn respond(&self, head: &Head, protobuf: Protobuf) -> Result<Response<ReplyBody>, ApiError> {
+        let (media, compressed) = self.negotiate(head, protobuf)?;
+        if compress::accepts_gzip(head) {
+            return Ok(compress::with_gzip_headers(tagged(head, media, compressed.clone(), &self.hash)));
+        }
+        Ok(tagged(head, media, compress::gunzip(compressed), &self.hash))
+    }
+
+    /// Returns the `Content-Type` and the compressed bytes.
+    fn negotiate(&self, head: &Head, protobuf: Protobuf) -> Result<(&'static str, &Bytes), ApiError> {
         let json = ("application/json", &self.json);
         let Some(accept) = head.text(header::ACCEPT).filter(|accept| !accept.is_empty()) else { return Ok(json) };
         let taken = ranges(accept).into_iter().find_map(|range| match range.encoding() {
@@ -56,46 +69,51 @@ impl Document {
     }
 }
 
+/// Compresses a document into a buffer without spare capacity.
+fn compact(bytes: &[u8]) -> Bytes {
+    Bytes::copy_from_slice(&compress::gzip_bytes(bytes))
+}
+
 /// Caches the document of each group version until its kinds change.
 #[derive(Debug, Default)]
-pub(crate) struct V3Cache(Mutex<HashMap<(&'static str, &'static str), V3Entry>>);
+pub(crate) struct V3Cache(Mutex<HashMap<String, V3Entry>>);
 
-/// The kinds of a group version and their document.
-type V3Entry = (Vec<&'static Kind>, Arc<Document>);
+/// The document of a group version.
+#[derive(Debug)]
+struct V3Entry {
+    /// The [`Kind::cache_key`] of each of its kinds.
+    kinds: Vec<usize>,
+    document: Arc<Document>,
+}
 
 impl V3Cache {
     /// Returns all documents, ordered by group and version.
     pub(crate) fn of(&self, catalog: &Catalog) -> Vec<Arc<Document>> {
-        let mut kinds: BTreeMap<_, Vec<&'static Kind>> = BTreeMap::new();
-        catalog.kinds().for_each(|kind| kinds.entry((kind.group, kind.version)).or_default().push(kind));
+        let mut group_versions: BTreeMap<_, Vec<&Kind>> = BTreeMap::new();
+        for kind in catalog.kinds() {
+            group_versions.entry((kind.group(), kind.version())).or_default().push(kind);
+        }
 
         let mut cached = self.0.lock();
-        cached.retain(|group_version, _| kinds.contains_key(group_version));
+        let mut earlier = std::mem::take(&mut *cached);
+        let mut documents = Vec::new();
 
-        let document = |(group_version, kinds): ((&'static str, &'static str), Vec<&'static Kind>)| {
-            let is_current = |entry: &V3Entry| {
-                entry.0.len() == kinds.len() && entry.0.iter().zip(&kinds).all(|(a, b)| std::ptr::eq(*a, *b))
-            };
-            if let Some((_, document)) = cached.get(&group_version).filter(|entry| is_current(entry)) {
-                return document.clone();
-            }
+        for ((group, version), kinds) in group_versions {
+            let path = openapi::path(group, version);
+            let keys: Vec<usize> = kinds.iter().map(|kind| kind.cache_key()).collect();
 
-            let served: Vec<_> = kinds.iter().map(|kind| openapi::Resource::from(*kind)).collect();
-            let path = openapi::path(group_version.0, group_version.1);
-            let document = Arc::new(Document::new(path, &openapi::v3(&served, GIT_VERSION)));
-            cached.insert(group_version, (kinds, document.clone()));
-            document
-        };
-
-        kinds.into_iter().map(document).collect()
+            let entry = earlier.remove(&path).filter(|entry| entry.kinds == keys).unwrap_or_else(|| {
+                let served: Vec<_> = kinds.into_iter().map(openapi::Resource::from).collect();
+                V3Entry {
+                    kinds: keys,
+                    document: Arc::new(Document::new(path.clone(), &openapi::v3(&served, GIT_VERSION))),
+                }
+            });
+            documents.push(entry.document.clone());
+            cached.insert(path, entry);
+        }
+        documents
     }
-}
-
-/// The OpenAPI v2 document for all kinds, and its compressed encodings.
-#[derive(Debug, Default)]
-pub(crate) struct V2Cache {
-    pub(crate) document: OnceLock<Document>,
-    pub(crate) zipped: [OnceLock<Bytes>; 2],
 }
 
 /// The aggregated documents for `/api` and `/apis` in both versions, each with its `ETag`.

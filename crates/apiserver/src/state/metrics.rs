@@ -2,9 +2,12 @@
 //!
 //! See <https://kubernetes.io/docs/reference/instrumentation/metrics/>.
 
+use std::borrow::Cow;
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::catalog::Catalog;
 use auth::pod_security::{LevelVersion, Version};
 use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -22,25 +25,58 @@ use crate::version::{GIT_VERSION, MINOR};
 /// Upper bounds of the duration buckets, in seconds; a subset of upstream's.
 const BUCKETS: [f64; 10] = [0.001, 0.005, 0.025, 0.05, 0.1, 0.2, 0.6, 1.0, 5.0, 30.0];
 
-/// Request labels. All values come from static tables, so their cardinality is bounded.
+/// Upper bounds of the buckets for the remaining lifetime of client certificates, in seconds, as upstream.
+const EXPIRY_BUCKETS: [f64; 14] = [
+    0.0,
+    1800.0,
+    3600.0,
+    7200.0,
+    21_600.0,
+    43_200.0,
+    86_400.0,
+    172_800.0,
+    345_600.0,
+    604_800.0,
+    2_592_000.0,
+    7_776_000.0,
+    15_552_000.0,
+    31_104_000.0,
+];
+
+/// The labels that name a resource. Only served resources have series, so their cardinality is bounded.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ResourceLabels {
+    group: Cow<'static, str>,
+    version: Cow<'static, str>,
+    resource: Cow<'static, str>,
+    subresource: &'static str,
+}
+
+impl ResourceLabels {
+    fn of(target: &Target) -> Self {
+        let kind = &target.kind;
+        let [group, version, resource] = match kind.as_built_in() {
+            Some(built_in) => [built_in.group, built_in.version, built_in.plural].map(Cow::Borrowed),
+            None => [kind.group(), kind.version(), kind.plural()].map(|name| Cow::Owned(name.to_owned())),
+        };
+        Self { group, version, resource, subresource: target.sub.map_or("", |sub| sub.name) }
+    }
+}
+
+/// Request labels.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Labels {
     verb: &'static str,
-    group: &'static str,
-    version: &'static str,
-    resource: &'static str,
-    subresource: &'static str,
+    #[prometheus(flatten)]
+    resource: ResourceLabels,
 }
 
 /// Request labels with the response code.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct CountLabels {
     code: u16,
-    verb: &'static str,
-    group: &'static str,
-    version: &'static str,
-    resource: &'static str,
-    subresource: &'static str,
+    #[prometheus(flatten)]
+    request: Labels,
 }
 
 /// Labels of the SLI duration metric.
@@ -49,10 +85,15 @@ struct SliLabels {
     component: &'static str,
     verb: &'static str,
     scope: &'static str,
-    group: &'static str,
-    version: &'static str,
-    resource: &'static str,
-    subresource: &'static str,
+    #[prometheus(flatten)]
+    resource: ResourceLabels,
+}
+
+/// The series that one request has added to.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Series {
+    count: CountLabels,
+    objective: Option<SliLabels>,
 }
 
 /// Returns the `verb` label as upstream spells it, which public alerting rules expect.
@@ -114,6 +155,9 @@ pub struct Metrics {
     requests: Family<CountLabels, Counter>,
     durations: Family<Labels, Histogram>,
     objectives: Family<SliLabels, Histogram>,
+    /// The series of custom kinds. A family cannot list its own.
+    custom_series: Mutex<HashSet<Series>>,
+    certificate_expiry: Histogram,
     watches: Gauge,
     in_flight: Family<InFlightLabels, Gauge>,
     evaluations: Family<EvaluationLabels, Counter>,
@@ -173,6 +217,10 @@ impl Default for Metrics {
         registry.register("apiserver_request_sli_duration_seconds", help, objectives.clone());
         registry.register("apiserver_longrunning_requests", "Open watches", watches.clone());
 
+        let certificate_expiry = Histogram::new(EXPIRY_BUCKETS);
+        let help = "Remaining lifetime of the client certificates of requests";
+        registry.register("apiserver_client_certificate_expiration_seconds", help, certificate_expiry.clone());
+
         let in_flight = Family::<InFlightLabels, Gauge>::default();
         registry.register("apiserver_current_inflight_requests", "Requests in flight", in_flight.clone());
 
@@ -208,6 +256,8 @@ impl Default for Metrics {
             requests,
             durations,
             objectives,
+            custom_series: Mutex::default(),
+            certificate_expiry,
             watches,
             in_flight,
             evaluations,
@@ -228,19 +278,46 @@ impl Metrics {
     pub(crate) fn observe(&self, target: Option<&Target>, verb: Option<Verb>, code: u16, took: Duration) {
         let is_short_running = verb.is_some_and(|verb| !matches!(verb, Verb::Watch | Verb::Options));
         let verb = verb.map_or("", verb_label);
-        let (group, version, resource) =
-            target.map_or(("", "", ""), |target| (target.kind.group, target.kind.version, target.kind.plural));
-        let subresource = target.and_then(|target| target.sub).map_or("", |sub| sub.name);
+        let resource = target.map(ResourceLabels::of).unwrap_or_default();
 
-        self.requests.get_or_create(&CountLabels { code, verb, group, version, resource, subresource }).inc();
-        let labels = Labels { verb, group, version, resource, subresource };
-        self.durations.get_or_create(&labels).observe(took.as_secs_f64());
+        let objective = target.filter(|_| is_short_running).map(|target| SliLabels {
+            component: "apiserver",
+            verb,
+            scope: scope(target),
+            resource: resource.clone(),
+        });
+        let count = CountLabels { code, request: Labels { verb, resource } };
 
-        if let Some(target) = target.filter(|_| is_short_running) {
-            let scope = scope(target);
-            let labels = SliLabels { component: "apiserver", verb, scope, group, version, resource, subresource };
-            self.objectives.get_or_create(&labels).observe(took.as_secs_f64());
+        self.requests.get_or_create(&count).inc();
+        self.durations.get_or_create(&count.request).observe(took.as_secs_f64());
+        if let Some(objective) = &objective {
+            self.objectives.get_or_create(objective).observe(took.as_secs_f64());
         }
+
+        if target.is_some_and(|target| target.kind.custom().is_some()) {
+            self.custom_series.lock().insert(Series { count, objective });
+        }
+    }
+
+    /// Deletes the series of the custom kinds that are no longer served.
+    pub(crate) fn retain(&self, catalog: &Catalog) {
+        let is_gone = |series: &Series| {
+            let ResourceLabels { group, version, resource, .. } = &series.count.request.resource;
+            catalog.by_resource(group, version, resource).is_none()
+        };
+
+        for Series { count, objective } in self.custom_series.lock().extract_if(is_gone) {
+            self.requests.remove(&count);
+            self.durations.remove(&count.request);
+            if let Some(objective) = objective {
+                self.objectives.remove(&objective);
+            }
+        }
+    }
+
+    /// Records a request whose client certificate expires in this many seconds.
+    pub(crate) fn observe_certificate(&self, seconds_left: i64) {
+        self.certificate_expiry.observe(seconds_left as f64);
     }
 
     /// Records a pod security evaluation.

@@ -129,7 +129,7 @@ impl Policy {
         let named = |entry: &Value| Some((text(entry, "/name").to_owned(), rule(entry, "expression")?));
         Some(Self {
             name: meta::name(policy).to_owned(),
-            mutates: meta::kind(policy) == MUTATING_ADMISSION_POLICY.kind,
+            mutates: meta::kind(policy) == MUTATING_ADMISSION_POLICY.kind(),
             reinvoked: text(policy, "/spec/reinvocationPolicy") == "IfNeeded",
             ignore_failure: text(policy, "/spec/failurePolicy") == "Ignore",
             parameters: kind.map(|kind| (text(kind, "/apiVersion").to_owned(), text(kind, "/kind").to_owned())),

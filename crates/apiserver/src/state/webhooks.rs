@@ -74,7 +74,7 @@ impl Webhook {
     /// Parses a configuration. A webhook without rules matches no request, unlike a policy binding, so it is left out.
     /// Tekton and Knative install such webhooks, and add the rules once their server runs.
     fn read_all(configuration: &Value) -> Vec<Self> {
-        let mutates = meta::kind(configuration) == MUTATING.kind;
+        let mutates = meta::kind(configuration) == MUTATING.kind();
         let active = items(configuration, "/webhooks").iter().filter(|webhook| !items(webhook, "/rules").is_empty());
         active.map(|webhook| Self::read(webhook, mutates)).collect()
     }
@@ -114,7 +114,7 @@ mod tests {
         let rule = json!({ "operations": ["*"], "apiGroups": ["*"], "apiVersions": ["*"], "resources": ["*"] });
         let webhooks =
             json!([{ "name": "absent" }, { "name": "empty", "rules": [] }, { "name": "all", "rules": [rule] }]);
-        let read = Webhook::read_all(&json!({ "kind": MUTATING.kind, "webhooks": webhooks }));
+        let read = Webhook::read_all(&json!({ "kind": MUTATING.kind(), "webhooks": webhooks }));
         assert_eq!(read.iter().map(|one| (one.name.as_str(), one.mutates)).collect::<Vec<_>>(), [("all", true)]);
     }
 }

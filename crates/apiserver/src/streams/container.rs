@@ -22,8 +22,8 @@ const LISTS: [(&str, &str); 3] = [
 /// Gets a pod with a linearizable read.
 pub(super) async fn pod(shared: &Arc<ServerState>, target: &Target) -> Result<Value, ApiError> {
     let view = shared.storage.read(Freshness::Linearizable).await?;
-    let record = view.get(&object::key(target.kind, &target.namespace, &target.name));
-    let record = record.ok_or_else(|| ApiError::not_found(target.kind, &target.name))?;
+    let record = view.get(&object::key(&target.kind, &target.namespace, &target.name));
+    let record = record.ok_or_else(|| ApiError::not_found(&target.kind, &target.name))?;
     Ok(object::decode(record))
 }
 

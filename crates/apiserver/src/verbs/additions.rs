@@ -24,7 +24,7 @@ const FIRST_USE: &str = "mesh/api-additions";
 /// 403 if a member does not understand the object. Dropping a field instead would start pods without their credentials.
 pub(super) fn admit(
     view: &View,
-    kind: &'static Kind,
+    kind: &Kind,
     object: &Value,
     old: Option<&Value>,
     write: &mut Write,

@@ -36,7 +36,7 @@ pub(super) fn new_object(cx: WriteContext<'_>, config: &Value, uid: &str) -> Res
     let WriteContext { request, options, .. } = cx;
     let target = &request.target;
     if target.sub.is_some() || !meta::uid(config).is_empty() {
-        return Err(ApiError::not_found(target.kind, &target.name));
+        return Err(ApiError::not_found(&target.kind, &target.name));
     }
 
     let new = managed_fields::applied(request, options, None, config)?;

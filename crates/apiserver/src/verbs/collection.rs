@@ -18,11 +18,11 @@ use crate::status::ApiError;
 pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = DeleteOptions::of(&request)?;
     let target = &request.target;
-    let selection = Selection::of(target.kind, &target.namespace, &request.query)?;
+    let selection = Selection::of(&target.kind, &target.namespace, &request.query)?;
     node_restriction::check_submitted(&request, None, None)?;
 
     let view = shared.storage.read(Freshness::Linearizable).await?;
-    let items = list::select(shared, target.kind, &view, &selection, 0, None, request.now).await?;
+    let items = list::select(shared, &target.kind, &view, &selection, 0, None, request.now).await?;
 
     for record in &items.records {
         let item = Target {
@@ -42,7 +42,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     Ok(Reply {
         code: 200,
         payload: Payload::List(items),
-        warnings: delete::warning(target.kind, &options).into_iter().collect(),
+        warnings: delete::warning(&target.kind, &options).into_iter().collect(),
     })
 }
 

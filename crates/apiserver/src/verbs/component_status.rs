@@ -44,7 +44,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: &Request) -> Resu
         }
         _ => {
             let found = all.into_iter().find(|status| api::meta::name(status) == request.target.name);
-            let found = found.ok_or_else(|| ApiError::not_found(request.target.kind, &request.target.name))?;
+            let found = found.ok_or_else(|| ApiError::not_found(&request.target.kind, &request.target.name))?;
             Payload::Object(Object::Served(found))
         }
     };

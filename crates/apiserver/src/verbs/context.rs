@@ -21,10 +21,10 @@ pub(super) struct WriteContext<'a> {
     pub(super) options: &'a WriteOptions,
 }
 
-impl WriteContext<'_> {
+impl<'a> WriteContext<'a> {
     /// Returns the kind that is written, in the requested version.
-    pub(super) fn kind(self) -> &'static Kind {
-        self.request.target.kind
+    pub(super) fn kind(self) -> &'a Kind {
+        &self.request.target.kind
     }
 
     /// Records the writer as the manager of the fields that differ from `old`. Both objects are in served form.

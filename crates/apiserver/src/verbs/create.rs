@@ -40,7 +40,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
 /// Creates a decoded object in its served form.
 async fn create(cx: WriteContext<'_>, object: Value) -> Result<Reply, ApiError> {
     let kind = cx.kind();
-    if kind.hooks.custom.is_some() && cx.shared.catalogs.current().is_terminating(kind) {
+    if kind.custom().is_some() && cx.shared.catalogs.current().is_terminating(kind) {
         return Err(ApiError::crd_terminating(kind));
     }
 
@@ -74,7 +74,7 @@ pub(super) enum Name {
 pub(super) async fn create_named(cx: WriteContext<'_>, object: Value, name: Name) -> Result<Reply, ApiError> {
     let kind = cx.kind();
     // If the result does not depend on other objects, compute it once instead of on every attempt.
-    let is_independent = !admission::mutates(kind) && kind.hooks.custom.is_none_or(|custom| !custom.converts);
+    let is_independent = !admission::mutates(kind) && kind.custom().is_none_or(|custom| !custom.converts);
     let finished = is_independent.then(|| finish_unmutated(cx, object.clone()));
 
     admission::plugins::service_account::default_account::await_default(cx.shared, kind, &object).await;
@@ -179,7 +179,7 @@ fn restore_server_fields(cx: WriteContext<'_>, original: &Value, mutated: &Value
 }
 
 /// Removes the resource version from the result of a dry-run create.
-pub(super) fn unversioned(kind: &'static Kind, options: &WriteOptions, reply: Reply) -> Reply {
+pub(super) fn unversioned(kind: &Kind, options: &WriteOptions, reply: Reply) -> Reply {
     let Payload::Object(Object::Stored(record)) = &reply.payload else { return reply };
     if !options.dry_run || reply.code != 201 {
         return reply;
@@ -194,7 +194,7 @@ pub(super) fn unversioned(kind: &'static Kind, options: &WriteOptions, reply: Re
 /// this.
 pub(super) fn prepare(request: &Request, mut object: Value, uid: &str) -> Result<Value, ApiError> {
     decode::check_name_and_namespace(&request.target, &mut object)?;
-    decode::check_lists(request.target.kind, &object, None)?;
+    decode::check_lists(&request.target.kind, &object, None)?;
     admission::plugins::node_restriction::check_submitted(request, Some(&object), None)?;
 
     for field in ["deletionTimestamp", "deletionGracePeriodSeconds", "selfLink", "managedFields"] {
@@ -231,8 +231,8 @@ fn finish(cx: WriteContext<'_>, mut object: Value) -> Result<Value, ApiError> {
     let WriteContext { request, .. } = cx;
     let kind = cx.kind();
 
-    (kind.hooks.prepare_create)(&mut object, &Ctx { now: request.now });
-    if kind.hooks.custom.is_some() {
+    (kind.hooks().prepare_create)(&mut object, &Ctx { now: request.now });
+    if kind.custom().is_some() {
         // A status that was dropped on create may still have defaults.
         decode::apply_defaults(kind, &mut object)?;
     }
@@ -287,11 +287,11 @@ fn step(cx: WriteContext<'_>, view: &View, object: &Value, mut guards: Vec<Guard
         service_allocation::on_write(&shared.pools, view, request.now, kind, None, &mut object)?;
     guards.extend(allocation_guards);
 
-    let saved_node = if std::ptr::eq(kind, &NODE) { saved_nodes::on_create(view, &mut object)? } else { None };
+    let saved_node = if kind.is(&NODE) { saved_nodes::on_create(view, &mut object)? } else { None };
     let (saved_node_guard, saved_node_op) = saved_node.unzip();
     guards.extend(saved_node_guard);
 
-    let warnings = (kind.stored().hooks.warnings)(&object);
+    let warnings = (kind.stored().hooks().warnings)(&object);
     let reply = Box::new(move |revision, ops: Vec<store::Op>| {
         let record = ops.into_iter().find_map(|op| object::record(op, None, revision));
         Reply::created(Object::Stored(record.expect("a create puts one record"))).warn(warnings)

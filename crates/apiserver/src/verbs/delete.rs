@@ -34,12 +34,12 @@ const JOB_PODS_WARNING: &str = "child pods are preserved by default when jobs ar
 /// Handles a delete request.
 pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = DeleteOptions::of(&request)?;
-    Ok(delete(shared, &request, &options).await?.warn(warning(request.target.kind, &options)))
+    Ok(delete(shared, &request, &options).await?.warn(warning(&request.target.kind, &options)))
 }
 
 /// Returns the warning for deleting objects of this kind, if there is one.
 pub(super) fn warning(kind: &Kind, options: &DeleteOptions) -> Option<String> {
-    ((kind.group, kind.plural) == ("batch", "jobs") && options.propagation.is_none())
+    ((kind.group(), kind.plural()) == ("batch", "jobs") && options.propagation.is_none())
         .then(|| JOB_PODS_WARNING.to_owned())
 }
 
@@ -50,12 +50,12 @@ pub(super) async fn delete(
     options: &DeleteOptions,
 ) -> Result<Reply, ApiError> {
     let target = &request.target;
-    let key = object::key(target.kind, &target.namespace, &target.name);
+    let key = object::key(&target.kind, &target.namespace, &target.name);
     let commit_options = CommitOptions { dry_run: options.dry_run, term: request.term, now: request.now };
 
-    let contended = || ApiError::contended(target.kind, &target.name);
+    let contended = || ApiError::contended(&target.kind, &target.name);
     let decide = |view: &View| {
-        let record = view.get(&key).ok_or_else(|| ApiError::not_found(target.kind, &target.name))?;
+        let record = view.get(&key).ok_or_else(|| ApiError::not_found(&target.kind, &target.name))?;
         step(shared, view, request, options, record, |_| {})
     };
 
@@ -72,7 +72,7 @@ pub(super) fn step(
     record: &Arc<Record>,
     annotate: impl FnOnce(&mut Value),
 ) -> Result<Step, ApiError> {
-    let kind = request.target.kind;
+    let kind = &request.target.kind;
     let old = object::decode(record);
     check_preconditions(kind, options, &old)?;
 
@@ -83,14 +83,14 @@ pub(super) fn step(
 
     let mut new = old.clone();
     // `hooks.cleanup` is a finalizer that the first deletion adds for some kinds, such as a CRD.
-    let starts_cleanup = !kind.hooks.cleanup.is_empty() && !meta::is_being_deleted(&old);
+    let starts_cleanup = !kind.hooks().cleanup.is_empty() && !meta::is_being_deleted(&old);
     // Events have no dependents. They ignore the propagation policy, and so does the first deletion of a CRD.
-    if !starts_cleanup && (kind.plural != "events" || kind.hooks.custom.is_some()) {
+    if !starts_cleanup && (kind.plural() != "events" || kind.custom().is_some()) {
         set_propagation_finalizer(&mut new, options.propagation.or_else(|| default_propagation(kind, &old)));
     }
     if starts_cleanup {
-        let others = meta::finalizers(&new).filter(|finalizer| *finalizer != kind.hooks.cleanup);
-        let all: Value = others.chain([kind.hooks.cleanup]).collect();
+        let others = meta::finalizers(&new).filter(|finalizer| *finalizer != kind.hooks().cleanup);
+        let all: Value = others.chain([kind.hooks().cleanup]).collect();
         meta::set(&mut new, "finalizers", Some(all));
     }
 
@@ -141,7 +141,7 @@ const ORPHANING: [(&str, &str); 2] = [("", "replicationcontrollers"), ("batch", 
 /// Returns the kind's default propagation policy, unless the object's finalizers already specify one.
 fn default_propagation(kind: &Kind, object: &Value) -> Option<Propagation> {
     let has_policy = meta::finalizers(object).any(|finalizer| finalizer == ORPHAN || finalizer == FOREGROUND);
-    (!has_policy && ORPHANING.contains(&(kind.group, kind.plural))).then_some(Propagation::Orphan)
+    (!has_policy && ORPHANING.contains(&(kind.group(), kind.plural()))).then_some(Propagation::Orphan)
 }
 
 /// Sets the garbage collector's finalizers for `propagation`. `None` leaves them unchanged.
@@ -179,7 +179,7 @@ const RETURNED: [(&str, &str); 16] = [
 ];
 
 fn replies_with_object(kind: &Kind) -> bool {
-    kind.hooks.grace.is_some() || RETURNED.contains(&(kind.group, kind.plural))
+    kind.hooks().grace.is_some() || RETURNED.contains(&(kind.group(), kind.plural()))
 }
 
 /// Replies with the object's final state. Used for kinds with a grace period and for [`RETURNED`].
@@ -191,11 +191,12 @@ fn object_reply(mut last: Value) -> Box<dyn FnOnce(store::Revision, Vec<Op>) -> 
 }
 
 /// Replies with a success Status.
-fn status_reply(kind: &'static Kind, old: &Value) -> Box<dyn FnOnce(store::Revision, Vec<Op>) -> Reply + Send> {
+fn status_reply(kind: &Kind, old: &Value) -> Box<dyn FnOnce(store::Revision, Vec<Op>) -> Reply + Send> {
     let name = meta::name(old).to_owned();
     let uid = meta::uid(old).to_owned();
+    let kind = kind.clone();
     Box::new(move |_, _| {
-        let group_resource = resource(kind);
+        let group_resource = resource(&kind);
         let mut status = Status::success(None);
         status.code = 0;
         let mut status = api_json::to_value(status).unwrap_or_default();

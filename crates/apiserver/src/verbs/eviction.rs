@@ -60,7 +60,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     let mut last_budget = None;
     let decided = {
         let decide = |view: &View| step(shared, view, &request, &options, &mut last_budget);
-        commit::run(shared, commit_options, || ApiError::contended(target.kind, &target.name), None, decide).await
+        commit::run(shared, commit_options, || ApiError::contended(&target.kind, &target.name), None, decide).await
     };
 
     match (decided, last_budget) {
@@ -85,8 +85,8 @@ fn step(
     last_budget: &mut Option<String>,
 ) -> Result<Step, ApiError> {
     let target = &request.target;
-    let key = object::key(target.kind, &target.namespace, &target.name);
-    let record = view.get(&key).ok_or_else(|| ApiError::not_found(target.kind, &target.name))?;
+    let key = object::key(&target.kind, &target.namespace, &target.name);
+    let record = view.get(&key).ok_or_else(|| ApiError::not_found(&target.kind, &target.name))?;
     let evicted = object::decode(record);
 
     let budget = if is_exempt(&evicted) { None } else { Budget::of(view, &evicted)? };

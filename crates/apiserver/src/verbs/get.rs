@@ -16,8 +16,8 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     let freshness = resource_version::freshness(request.query.get("resourceVersion"))?;
     let view = shared.storage.read(freshness).await?;
 
-    let key = object::key(target.kind, &target.namespace, &target.name);
-    let record = view.get(&key).ok_or_else(|| ApiError::not_found(target.kind, &target.name))?;
+    let key = object::key(&target.kind, &target.namespace, &target.name);
+    let record = view.get(&key).ok_or_else(|| ApiError::not_found(&target.kind, &target.name))?;
 
     let warnings = (freshness == Freshness::Any).then(|| resource_version::age_warning(shared)).flatten();
     Ok(Reply::ok(Object::Stored(Arc::clone(record))).warn(warnings))

@@ -27,7 +27,7 @@ pub(super) fn is_relevant(request: &Request) -> bool {
     matches!(request.verb, Verb::Create | Verb::Update | Verb::Patch)
         && request.target.sub.is_none()
         // A volume names its class without needing it.
-        && !std::ptr::eq(request.target.kind, &PERSISTENT_VOLUME)
+        && !request.target.kind.is(&PERSISTENT_VOLUME)
         && [CLASS, ROLE_DOMAIN].iter().any(|text| memchr::memmem::find(body, text.as_bytes()).is_some())
 }
 
@@ -43,7 +43,9 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     // has only its author's fields.
     let (old, new) = match request.body_type {
         BodyType::Apply => (None, decode::parse(&request).unwrap_or_default()),
-        _ => (before.get(&record.key).map(|old| object::served(target.kind, old)), object::served(target.kind, record)),
+        _ => {
+            (before.get(&record.key).map(|old| object::served(&target.kind, old)), object::served(&target.kind, record))
+        }
     };
 
     for (prerequisite, annotation) in Prerequisite::ALL {
@@ -86,7 +88,7 @@ async fn annotate(shared: &Arc<ServerState>, cause: &Request, key: &str, value: 
     // An apply also creates the Namespace, because a new cluster can get its first manifests before its default objects.
     // Each request has its own manager, so that it does not remove the others.
     let metadata = json!({ "name": k3s_compat::NAMESPACE, "annotations": { key: value } });
-    let manifest = json!({ "apiVersion": "v1", "kind": NAMESPACE.kind, "metadata": metadata });
+    let manifest = json!({ "apiVersion": "v1", "kind": NAMESPACE.kind(), "metadata": metadata });
 
     let patch = Request {
         user: Arc::new(User::new("system:apiserver", &[MASTERS])),

@@ -15,7 +15,7 @@ use jiff::{SignedDuration, Timestamp};
 const SHORTEST_SECONDS: i64 = 1;
 
 fn is_namespace(kind: &Kind) -> bool {
-    kind.plural == NAMESPACE.plural && kind.group == NAMESPACE.group
+    kind.plural() == NAMESPACE.plural() && kind.group() == NAMESPACE.group()
 }
 
 /// Returns whether finalizers or a grace period block removal. Accepts the stored or the served form.
@@ -23,13 +23,13 @@ pub(crate) fn is_removal_blocked(kind: &Kind, object: &Value) -> bool {
     let spec = object.pointer("/spec/finalizers").and_then(Value::as_array);
     meta::finalizers(object).next().is_some()
         || (is_namespace(kind) && spec.is_some_and(|f| !f.is_empty()))
-        || (kind.hooks.grace.is_some() && meta::is_being_deleted(object) && grace_period_seconds(object) > 0)
+        || (kind.hooks().grace.is_some() && meta::is_being_deleted(object) && grace_period_seconds(object) > 0)
 }
 
 /// Starts deletion or shortens the grace period. Returns `true` if the object can be removed now.
 pub(crate) fn begin_deletion(kind: &Kind, object: &mut Value, requested: Option<i64>, now: Timestamp) -> bool {
     let requested = requested.map(|seconds| if seconds < 0 { SHORTEST_SECONDS } else { seconds });
-    match kind.hooks.grace {
+    match kind.hooks().grace {
         Some(_) if meta::is_being_deleted(object) => shorten_grace_period(object, requested),
         Some(grace) => mark_with_grace(object, grace(object, requested), now),
         None if !is_removal_blocked(kind, object) => return true,
@@ -72,7 +72,7 @@ fn mark_for_finalization(kind: &Kind, object: &mut Value, now: Timestamp) {
     meta::set_deletion_timestamp(object, meta::time(now));
     if is_namespace(kind) {
         object["status"]["phase"] = json!("Terminating");
-    } else if kind.hooks.cleanup.is_empty() {
+    } else if kind.hooks().cleanup.is_empty() {
         set_deadline(object, now, 0);
         bump_generation(object);
     }

@@ -19,11 +19,11 @@ use crate::status::ApiError;
 /// Handles a list request.
 pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let target = &request.target;
-    let selection = Selection::of(target.kind, &target.namespace, &request.query)?;
+    let selection = Selection::of(&target.kind, &target.namespace, &request.query)?;
     let limit = limit(request.query.get("limit"))?;
 
     let (view, position) = start(shared, &request, &selection).await?;
-    let items = select(shared, target.kind, &view, &selection, limit, position.as_ref(), request.now).await?;
+    let items = select(shared, &target.kind, &view, &selection, limit, position.as_ref(), request.now).await?;
     if !items.continue_token.is_empty() {
         shared.pagination.keep(&view);
     }
@@ -87,7 +87,7 @@ async fn view_at(shared: &Arc<ServerState>, revision: Revision) -> Result<Option
 /// Fails if the selector needs converted objects and the conversion fails.
 pub(crate) async fn select(
     shared: &ServerState,
-    kind: &'static Kind,
+    kind: &Kind,
     view: &View,
     selection: &Selection,
     limit: usize,

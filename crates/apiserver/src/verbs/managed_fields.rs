@@ -6,7 +6,7 @@ use api::kinds::Kind;
 use api::kinds::certificate_signing_request::CERTIFICATE_SIGNING_REQUEST;
 use api::managed::{self, Scope, Writer};
 use api::meta;
-use api::type_info::Type;
+use api::schema::Cursor;
 use api_json::Value;
 
 use crate::request::options::WriteOptions;
@@ -38,15 +38,15 @@ pub(crate) fn applied(
     live: Option<&Value>,
     config: &Value,
 ) -> Result<Value, ApiError> {
-    decode::check_lists(request.target.kind, config, live)?;
+    decode::check_lists(&request.target.kind, config, live)?;
     let mut object = with_writer(request, options, |ty, writer| {
         api::apply::apply(live, config, ty, writer, options.force).map_err(ApiError::from)
     })??;
 
-    let kind = request.target.kind;
-    if kind.hooks.custom.is_none() {
+    let kind = &request.target.kind;
+    if kind.custom().is_none() {
         // The configuration kept its zeros and empty values, which stored objects omit.
-        kind.conform(&mut object).map_err(|error| error.status(kind.version, kind.kind))?;
+        kind.conform(&mut object).map_err(|error| error.status(kind.version(), kind.kind()))?;
     }
     Ok(object)
 }
@@ -71,10 +71,10 @@ pub(crate) fn discard_time_only_change(old: &Value, new: &mut Value) {
 fn with_writer<T>(
     request: &Request,
     options: &WriteOptions,
-    run: impl FnOnce(&'static Type, &Writer<'_>) -> T,
+    run: impl FnOnce(Cursor<'_>, &Writer<'_>) -> T,
 ) -> Result<T, ApiError> {
-    let kind = request.target.kind;
-    let ty = kind.ty().ok_or_else(|| ApiError::internal("the kind has no schema"))?;
+    let kind = &request.target.kind;
+    let schema = kind.schema().ok_or_else(|| ApiError::internal("the kind has no schema"))?;
 
     let time = meta::time(options.now);
     let api_version = kind.api_version();
@@ -84,15 +84,15 @@ fn with_writer<T>(
         api_version: &api_version,
         subresource,
         time: &time,
-        scope: request.target.sub.map_or_else(|| main_scope(kind), |sub| Scope::Only(sub.writable)),
+        scope: request.target.sub.map_or_else(|| main_scope(kind), |sub| Scope::Only(kind.writable(sub))),
     };
-    Ok(run(ty, &writer))
+    Ok(run(schema, &writer))
 }
 
 /// Returns the fields that a write to the main resource can change.
-fn main_scope(kind: &Kind) -> Scope {
+fn main_scope(kind: &Kind) -> Scope<'static> {
     // The server fills in the requester, and nothing in the spec can change afterwards.
-    if std::ptr::eq(kind, &CERTIFICATE_SIGNING_REQUEST) {
+    if kind.is(&CERTIFICATE_SIGNING_REQUEST) {
         return Scope::Except(&["spec", "status"]);
     }
     Scope::Except(if kind.subresource("status").is_some() { &["status"] } else { &[] })

@@ -41,18 +41,18 @@ pub(super) enum Manifest {
 
 /// Returns whether Mesh creates objects of this kind in this namespace that can be replaced.
 pub(super) fn may_be_own(kind: &Kind, namespace: &str) -> bool {
-    let is = |other: &Kind| std::ptr::eq(kind, other);
+    let is = |other: &Kind| kind.is(other);
     is(&STORAGE_CLASS) || is(&RUNTIME_CLASS) || is(&INGRESS_CLASS) || (is(&SERVICE) && namespace == "kube-system")
 }
 
 /// Returns the manifest from which `kubectl apply` computed a patch, if the target can be one of Mesh's objects.
 pub(super) fn last_applied(request: &Request, patch: &Value) -> Option<Manifest> {
     let target = &request.target;
-    let text = meta::annotation(patch, LAST_APPLIED).filter(|_| may_be_own(target.kind, &target.namespace))?;
+    let text = meta::annotation(patch, LAST_APPLIED).filter(|_| may_be_own(&target.kind, &target.namespace))?;
 
     let (mut manifest, _) = api::patch::parse(text.as_bytes()).ok()?;
     target.kind.conform(&mut manifest).ok()?;
-    if meta::kind(&manifest) != target.kind.kind || meta::name(&manifest) != target.name {
+    if meta::kind(&manifest) != target.kind.kind() || meta::name(&manifest) != target.name {
         return None;
     }
 
@@ -67,7 +67,7 @@ pub(super) fn last_applied(request: &Request, patch: &Value) -> Option<Manifest>
 /// any error of a create.
 pub(super) async fn replace(cx: WriteContext<'_>, manifest: Manifest, error: ApiError) -> Result<Reply, ApiError> {
     let WriteContext { shared, request, options } = cx;
-    let kind = request.target.kind;
+    let kind = &request.target.kind;
     let (Manifest::Whole(submitted) | Manifest::Applied(submitted)) = &manifest;
     let target = Target::new(kind, request.target.namespace.as_str(), meta::name(submitted));
     if !is_candidate(request, submitted, &error) {
@@ -91,7 +91,7 @@ pub(super) async fn replace(cx: WriteContext<'_>, manifest: Manifest, error: Api
 
     let options = WriteOptions { replaces: Some(record.modified), ..options.clone() };
     match Box::pin(create::create_named(WriteContext { options: &options, ..cx }, new, Name::Given)).await {
-        Ok(reply) => Ok(reply.warn([format!("this replaces Mesh's built-in {} {}", kind.kind, target.name)])),
+        Ok(reply) => Ok(reply.warn([format!("this replaces Mesh's built-in {} {}", kind.kind(), target.name)])),
         // A partial manifest was meant as a change of Mesh's object.
         Err(invalid) if invalid.code() == 422 => Err(error),
         Err(other) => Err(other),
@@ -104,7 +104,7 @@ fn is_candidate(request: &Request, submitted: &Value, error: &ApiError) -> bool 
     let has_precondition = !meta::uid(submitted).is_empty() || !meta::resource_version(submitted).is_empty();
 
     matches!(error.code(), 409 | 422)
-        && may_be_own(target.kind, &target.namespace)
+        && may_be_own(&target.kind, &target.namespace)
         && target.sub.is_none()
         && !has_precondition
         // Mesh's components send decoded bodies, and rely on the conflict.
@@ -114,7 +114,7 @@ fn is_candidate(request: &Request, submitted: &Value, error: &ApiError) -> bool 
 /// Returns whether Mesh created the object, and no user has changed it.
 fn is_own(kind: &Kind, stored: &Value) -> bool {
     // A Service with a cluster IP holds allocations, and is in use by Mesh itself.
-    if std::ptr::eq(kind, &SERVICE) && !fields::is_headless(stored) {
+    if kind.is(&SERVICE) && !fields::is_headless(stored) {
         return false;
     }
 

@@ -31,7 +31,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
         // A JSON Patch is parsed from the body when it is applied.
         BodyType::JsonPatch => (Value::Null, Vec::new()),
         // Custom resources have no patch strategy for lists, except in server-side apply.
-        BodyType::StrategicPatch if request.target.kind.hooks.custom.is_some() => {
+        BodyType::StrategicPatch if request.target.kind.custom().is_some() => {
             return Err(ApiError::unsupported_media(PATCHES_OF_CUSTOM));
         }
         _ => match &request.body {
@@ -55,12 +55,14 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
 fn patched(cx: WriteContext<'_>, patch: &Value, duplicates: &[String], old: &Value) -> Result<Value, ApiError> {
     let WriteContext { request, options, .. } = cx;
     let target = &request.target;
-    let ty = target.kind.ty().ok_or_else(|| ApiError::internal("the kind has no schema"))?;
 
     let mut new = old.clone();
     match request.body_type {
         BodyType::JsonPatch => api::patch::json(&mut new, &request.body.to_bytes())?,
-        BodyType::StrategicPatch => api::patch::strategic_parsed(&mut new, patch, ty)?,
+        BodyType::StrategicPatch => {
+            let ty = target.kind.ty().ok_or_else(|| ApiError::internal("the kind has no schema"))?;
+            api::patch::strategic_parsed(&mut new, patch, ty)?;
+        }
         _ => api::patch::merge_parsed(&mut new, patch),
     }
 

@@ -52,7 +52,7 @@ pub fn run(shared: &Arc<ServerState>, mut request: Request) -> BoxFuture<'_, Res
 pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     request.warnings.add(deprecated(&request));
     let admission_warnings = request.admission_warnings.clone();
-    let kind = request.target.kind;
+    let kind = request.target.kind.clone();
     let trail = request.audit.clone();
     audit::record_request(&request);
 
@@ -60,18 +60,18 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
         true => Box::pin(verbs::k3s_compat::handle(shared, request)).await?,
         false => verbs::handle(shared, request).await?,
     };
-    let reply = match kind.hooks.custom.is_some_and(|custom| custom.converts) {
-        true => Box::pin(conversion::reply(shared, kind, reply)).await?,
+    let reply = match kind.custom().is_some_and(|custom| custom.converts) {
+        true => Box::pin(conversion::reply(shared, &kind, reply)).await?,
         false => reply,
     };
-    audit::record_reply(&trail, kind, &reply);
+    audit::record_reply(&trail, &kind, &reply);
     Ok(reply.warn(admission_warnings.warnings(shared).await))
 }
 
 /// Returns a deprecation warning if the requested kind or version is deprecated.
 fn deprecated(request: &Request) -> Option<String> {
     const WARNING: &str = "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice";
-    let kind = request.target.kind;
-    let custom_warning = kind.hooks.custom.and_then(|custom| custom.deprecation);
-    custom_warning.or_else(|| std::ptr::eq(kind, &ENDPOINTS).then_some(WARNING)).map(str::to_owned)
+    let kind = &request.target.kind;
+    let custom_warning = kind.custom().and_then(|custom| custom.deprecation.as_deref());
+    custom_warning.or_else(|| kind.is(&ENDPOINTS).then_some(WARNING)).map(str::to_owned)
 }

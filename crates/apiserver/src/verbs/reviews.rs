@@ -22,7 +22,7 @@ use crate::{authorizer, identity};
 pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "CreateOptions")?;
     let mut object = decode::object(&request, options.validation)?;
-    if request.target.kind.namespaced {
+    if request.target.kind.namespaced() {
         decode::check_name_and_namespace(&request.target, &mut object)?;
     } else {
         meta::set(&mut object, "namespace", None);
@@ -35,7 +35,7 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
 
     let mut sent = object.clone();
     let mut reviewed = evaluate(shared, &request, object).await?;
-    match request.target.kind.kind {
+    match request.target.kind.kind() {
         "SelfSubjectReview" => reviewed["metadata"] = json!({ "creationTimestamp": meta::time(request.now) }),
         "SelfSubjectRulesReview" => {}
         _ => {
@@ -49,7 +49,7 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
 /// Returns the review with its `status` filled in.
 async fn evaluate(shared: &Arc<ServerState>, request: &Request, object: Value) -> Result<Value, ApiError> {
     let user = &request.user;
-    match request.target.kind.kind {
+    match request.target.kind.kind() {
         "SelfSubjectReview" => Ok(review::self_subject(object, user)),
         "TokenReview" => review_token(shared, request, object).await,
         "SelfSubjectRulesReview" => review_rules(shared, object, user).await,
@@ -69,8 +69,8 @@ async fn evaluate(shared: &Arc<ServerState>, request: &Request, object: Value) -
 
 fn validate_access_review(request: &Request, object: &Value) -> Result<(), ApiError> {
     let mut errors = Errors::new();
-    review::validate_access(object, request.target.kind.kind, &mut errors);
-    decode::reject_if_invalid(request.target.kind, "", &errors)
+    review::validate_access(object, request.target.kind.kind(), &mut errors);
+    decode::reject_if_invalid(&request.target.kind, "", &errors)
 }
 
 async fn review_rules(shared: &ServerState, object: Value, user: &User) -> Result<Value, ApiError> {

@@ -22,19 +22,19 @@ use crate::{conversion, object};
 
 /// Handles a get, update or patch of an object's scale.
 pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
-    let kind = request.target.kind;
+    let kind = request.target.kind.clone();
     let reply = match request.verb {
         Verb::Get => get::handle(shared, request).await?,
         Verb::Update => replace(shared, &request).await?,
         _ => patch(shared, &request).await?,
     };
-    let reply = conversion::reply(shared, kind, reply).await?;
+    let reply = conversion::reply(shared, &kind, reply).await?;
     let whole = match &reply.payload {
-        Payload::Object(Object::Stored(record)) => object::served(kind, record),
+        Payload::Object(Object::Stored(record)) => object::served(&kind, record),
         Payload::Object(Object::Served(value)) => value.clone(),
         _ => return Ok(reply),
     };
-    Ok(Reply { payload: Payload::Object(Object::Served(scale::of(kind, &whole))), ..reply })
+    Ok(Reply { payload: Payload::Object(Object::Served(scale::of(&kind, &whole))), ..reply })
 }
 
 async fn replace(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, ApiError> {
@@ -42,14 +42,14 @@ async fn replace(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, 
     let mut desired = decode::object(request, options.validation)?;
     decode::check_name_and_namespace(&request.target, &mut desired)?;
     validate_scale(request, &desired)?;
-    let change = |old: &Value| Ok(with_scale(request.target.kind, old, &desired));
+    let change = |old: &Value| Ok(with_scale(&request.target.kind, old, &desired));
     update::change(WriteContext { shared, request, options: &options }, change).await
 }
 
 /// Patches the object's Scale, and writes the result back to the object.
 async fn patch(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(request, "PatchOptions")?;
-    let kind = request.target.kind;
+    let kind = &request.target.kind;
     let is_apply = request.body_type == BodyType::Apply;
     let takes_ownership = is_apply && decode::parse(request)?["spec"]["replicas"].is_number();
 
@@ -68,11 +68,11 @@ async fn patch(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, Ap
 
 /// Applies the patch to the current scale.
 fn patched_scale(request: &Request, options: &WriteOptions, old: &Value) -> Result<Value, ApiError> {
-    let kind = request.target.kind;
+    let kind = &request.target.kind;
     let mut desired = scale::of(kind, old);
     match request.body_type {
         BodyType::JsonPatch => api::patch::json(&mut desired, &request.body.to_bytes())?,
-        BodyType::StrategicPatch if kind.hooks.custom.is_some() => {
+        BodyType::StrategicPatch if kind.custom().is_some() => {
             return Err(ApiError::unsupported_media(PATCHES_OF_CUSTOM));
         }
         BodyType::StrategicPatch => {
@@ -102,9 +102,9 @@ fn with_scale(kind: &Kind, old: &Value, desired: &Value) -> Value {
 }
 
 fn validate_scale(request: &Request, desired: &Value) -> Result<(), ApiError> {
-    let kind = request.target.kind;
+    let kind = &request.target.kind;
     let mut errors = Errors::new();
-    if kind.hooks.custom.is_none() {
+    if kind.custom().is_none() {
         decode::check_metadata(kind, desired, &mut errors);
     }
     scale::validate(desired, &mut errors);

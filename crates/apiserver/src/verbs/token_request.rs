@@ -86,7 +86,7 @@ fn prepare(shared: &ServerState, request: &Request, account: &Value, mut object:
 
     if !["", uid].contains(&meta::uid(&object)) {
         let why = format!("the token was requested for UID {}, but the service account has {uid}", meta::uid(&object));
-        return Err(ApiError::conflict(request.target.kind, name, &why));
+        return Err(ApiError::conflict(&request.target.kind, name, &why));
     }
 
     meta::set_name(&mut object, name);
@@ -128,7 +128,7 @@ fn mint(
             return Err(ApiError::bad_request(why));
         }
 
-        check_uid(target.kind, &target.name, reference, meta::uid(&bound))?;
+        check_uid(&target.kind, &target.name, reference, meta::uid(&bound))?;
         reference.uid = meta::uid(&bound).to_owned();
         let node_name = text(&bound, "/spec/nodeName");
         node = get_core_object(view, "nodes", "", node_name)

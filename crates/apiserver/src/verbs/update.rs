@@ -34,7 +34,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
 
     let cx = WriteContext { shared, request: &request, options: &options };
     let replace = |_: &Value| Ok(object.clone());
-    if !cx.kind().hooks.create_on_update || request.target.sub.is_some() {
+    if !cx.kind().hooks().create_on_update || request.target.sub.is_some() {
         return change(cx, replace).await;
     }
 
@@ -58,21 +58,21 @@ fn check_uid(request: &Request, object: &Value, stored_uid: &str) -> Result<(), 
     if request.verb == Verb::Patch {
         let mut errors = Errors::new();
         errors.invalid(&Path::new("metadata").child("uid"), uid, "field is immutable");
-        return decode::reject_if_invalid(request.target.kind, &request.target.name, &errors);
+        return decode::reject_if_invalid(&request.target.kind, &request.target.name, &errors);
     }
 
     let why = format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {stored_uid}");
-    Err(ApiError::conflict(request.target.kind, &request.target.name, &why))
+    Err(ApiError::conflict(&request.target.kind, &request.target.name, &why))
 }
 
 /// Checks the object's resource version, which is required unless the kind allows unconditional updates.
 fn check_version(kind: &Kind, name: &str, object: &Value, stored_version: &str) -> Result<(), ApiError> {
     match meta::resource_version(object) {
-        "" | "0" if kind.hooks.unconditional_update => Ok(()),
+        "" | "0" if kind.hooks().unconditional_update => Ok(()),
         "" | "0" => {
             let mut errors = Errors::new();
             errors.invalid(&Path::new("metadata").child("resourceVersion"), 0, "must be specified for an update");
-            Err(ApiError::invalid(kind.group, kind.plural, name, &errors))
+            Err(ApiError::invalid(kind.group(), kind.plural(), name, &errors))
         }
         version if version == stored_version => Ok(()),
         _ => Err(ApiError::modified(kind, name)),
@@ -88,9 +88,9 @@ impl<F: Fn(&Value) -> Result<Value, ApiError> + Send + Sync> Edit for F {}
 pub(super) async fn change(cx: WriteContext<'_>, edit: impl Edit) -> Result<Reply, ApiError> {
     let target = &cx.request.target;
     let can_increase_usage =
-        admission::plugins::resource_quota::can_increase_usage(target.kind, target.sub.map_or("", |sub| sub.name));
+        admission::plugins::resource_quota::can_increase_usage(&target.kind, target.sub.map_or("", |sub| sub.name));
     let _quota_lock = if can_increase_usage {
-        admission::plugins::resource_quota::lock_namespace(cx.shared, target.kind, &target.namespace).await?
+        admission::plugins::resource_quota::lock_namespace(cx.shared, &target.kind, &target.namespace).await?
     } else {
         None
     };
@@ -108,7 +108,7 @@ pub(super) struct Update<'a, E> {
 impl<'a, E: Edit> Update<'a, E> {
     pub(super) fn new(cx: WriteContext<'a>, edit: E) -> Self {
         let target = &cx.request.target;
-        Self { cx, key: object::key(target.kind, &target.namespace, &target.name), edit }
+        Self { cx, key: object::key(&target.kind, &target.namespace, &target.name), edit }
     }
 
     /// Returns whether the object exists.
@@ -181,7 +181,7 @@ fn finish(cx: WriteContext<'_>, view: &View, old: &Value, mut new: Value) -> Res
 
 /// Checks the preconditions, applies defaults, and resets the fields that the request may not change.
 fn prepare(request: &Request, old: &Value, mut new: Value) -> Result<Value, ApiError> {
-    let kind = request.target.kind;
+    let kind = &request.target.kind;
     let name = request.target.name.as_str();
     check_uid(request, &new, meta::uid(old))?;
     check_version(kind, name, &new, meta::resource_version(old))?;
@@ -195,10 +195,10 @@ fn prepare(request: &Request, old: &Value, mut new: Value) -> Result<Value, ApiE
     admission::plugins::node_restriction::check_submitted(request, Some(&new), Some(old))?;
 
     match request.target.sub {
-        Some(sub) => sub.prepare_update(&mut new, old),
-        None => (kind.hooks.prepare_update)(&mut new, old),
+        Some(sub) => kind.prepare_subresource_update(sub, &mut new, old),
+        None => (kind.hooks().prepare_update)(&mut new, old),
     }
-    (kind.hooks.stamp)(&mut new, old, &Ctx { now: request.now });
+    (kind.hooks().stamp)(&mut new, old, &Ctx { now: request.now });
     Ok(new)
 }
 
@@ -268,13 +268,13 @@ fn step(cx: WriteContext<'_>, view: &View, record: &Arc<Record>, old: &Value, ne
     let mut write = Write { guards, ops, reply };
     additions::admit(view, kind, &new, Some(old), &mut write)?;
 
-    let hooks = if std::ptr::eq(kind, &POD) { HookChange::between(request, old, &new) } else { None };
+    let hooks = if kind.is(&POD) { HookChange::between(request, old, &new) } else { None };
     Ok(Step::for_write(write, hooks))
 }
 
 /// Returns the kind's warnings about the updated object.
 fn warnings(request: &Request, old: &Value, new: &Value) -> Vec<String> {
-    let hooks = &request.target.kind.hooks;
+    let hooks = &request.target.kind.hooks();
     let should_warn = request.target.sub.is_none() && (hooks.warns_on_update)(new, old);
     if should_warn { (hooks.warnings)(new) } else { Vec::new() }
 }

@@ -41,15 +41,15 @@ pub(super) async fn handle(cx: WriteContext<'_>, edit: impl Edit, build: impl Bu
     let has_webhooks = shared.access.authorization.get(shared).await.is_some();
 
     // The wait comes before the quota lock, which would hold up every other write in the namespace.
-    let creates_pod = std::ptr::eq(target.kind, &POD) && target.sub.is_none() && matches!(authorized, Some(Ok(())));
+    let creates_pod = target.kind.is(&POD) && target.sub.is_none() && matches!(authorized, Some(Ok(())));
     if creates_pod && let Ok(pod) = build(&uid) {
-        admission::plugins::service_account::default_account::await_default(shared, target.kind, &pod).await;
+        admission::plugins::service_account::default_account::await_default(shared, &target.kind, &pod).await;
     }
 
     let _quota_lock =
-        admission::plugins::resource_quota::lock_namespace(shared, target.kind, &target.namespace).await?;
+        admission::plugins::resource_quota::lock_namespace(shared, &target.kind, &target.namespace).await?;
     let upsert = Upsert { cx, update, build, uid, create, authorized, has_webhooks };
-    Ok(create::unversioned(target.kind, options, cx.commit(&target.name, upsert).await?))
+    Ok(create::unversioned(&target.kind, options, cx.commit(&target.name, upsert).await?))
 }
 
 struct Upsert<'a, E, B> {
@@ -75,14 +75,14 @@ impl<E, B: Build> Upsert<'_, E, B> {
         match &self.authorized {
             Some(result) => result.clone()?,
             // The object was deleted meanwhile. The client's retry is authorized in full.
-            None if self.has_webhooks => return Err(ApiError::contended(target.kind, &target.name)),
+            None if self.has_webhooks => return Err(ApiError::contended(&target.kind, &target.name)),
             None => authorizer::enforce(&self.create, &shared.authorizers.authorize(&self.create))?,
         }
 
         // Upstream responds with 403 here, although a POST gets 405.
-        if target.kind.hooks.custom.is_some() && shared.catalogs.current().is_terminating(target.kind) {
+        if target.kind.custom().is_some() && shared.catalogs.current().is_terminating(&target.kind) {
             let why = "create not allowed while custom resource definition is terminating";
-            return Err(ApiError::forbidden(target.kind, &target.name, why));
+            return Err(ApiError::forbidden(&target.kind, &target.name, why));
         }
 
         (self.build)(&self.uid)

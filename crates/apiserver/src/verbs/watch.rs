@@ -37,7 +37,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// A running watch.
 pub struct WatchStream {
     shared: Arc<ServerState>,
-    kind: &'static Kind,
+    kind: Kind,
     watch: Option<Watch>,
     selection: Selection,
     initial: VecDeque<Arc<Record>>,
@@ -68,10 +68,10 @@ struct Start {
 /// Handles a watch request.
 pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let target = &request.target;
-    let selection = Selection::of(target.kind, &target.namespace, &request.query)?;
+    let selection = Selection::of(&target.kind, &target.namespace, &request.query)?;
     let start = start(shared, &request.query).await?;
     let initial = match &start.initial {
-        Some(view) => list::select(shared, target.kind, view, &selection, 0, None, request.now).await?.records,
+        Some(view) => list::select(shared, &target.kind, view, &selection, 0, None, request.now).await?.records,
         None => Vec::new(),
     };
 
@@ -117,7 +117,7 @@ impl ChangeStream for WatchStream {
     /// Returns the next non-empty batch of changes, or `None` when the watch has ended.
     async fn next(&mut self) -> Option<Vec<Change>> {
         let changes = self.next_unconverted().await?;
-        Some(conversion::changes(&self.shared, self.kind, changes).await)
+        Some(conversion::changes(&self.shared, &self.kind, changes).await)
     }
 }
 
@@ -231,7 +231,7 @@ impl WatchStream {
         }
 
         let records = events.iter().flat_map(|event| [&event.old, &event.new]).flatten().cloned().collect();
-        let mut converted = match conversion::convert_for_selection(&self.shared, self.kind, records).await {
+        let mut converted = match conversion::convert_for_selection(&self.shared, &self.kind, records).await {
             Ok(records) => records.into_iter(),
             Err(error) => return self.fail(error),
         };

@@ -56,6 +56,29 @@ async fn stored_objects_are_read_with_current_schema() {
 }
 
 #[tokio::test]
+async fn a_version_that_is_no_longer_served_takes_its_metric_series_with_it() {
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H1).await;
+    let stored = version("v1", true, json!({}));
+    define(&mut admin, json!([stored, version("v2", false, json!({}))])).await;
+    for name in ["v1", "v2"] {
+        check(&mut admin, http_request(&format!("GET /apis/example.com/{name}/notes")), 200, "").await;
+    }
+
+    let series = |name: &str| format!(r#"group="example.com",version="{name}",resource="notes""#);
+    check(&mut admin, http_request("GET /metrics"), 200, &series("v2")).await;
+    check(&mut admin, http_request("GET /metrics"), 200, "apiserver_client_certificate_expiration_seconds_count").await;
+
+    redefine(&mut admin, json!([stored])).await;
+    let removal = async {
+        while check(&mut admin, http_request("GET /metrics"), 200, &series("v1")).await.text().contains(&series("v2")) {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(20), removal).await.expect("the series are deleted");
+}
+
+#[tokio::test]
 async fn each_version_uses_its_own_schema() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;

@@ -38,7 +38,7 @@ async fn start() -> (ApiServer, Client, Client) {
 }
 
 /// Creates the object `default/a`.
-async fn create(client: &Client, kind: &'static Kind, mut object: Value) -> Result<Value, ApiError> {
+async fn create(client: &Client, kind: &Kind, mut object: Value) -> Result<Value, ApiError> {
     object["metadata"]["name"] = "a".into();
     client.create(kind, "default", &object).await
 }

@@ -28,9 +28,8 @@ fn code_and_text(result: Result<Value, ApiError>) -> (u16, String) {
 #[tokio::test]
 async fn errors_match_upstream() {
     let (_server, admin) = cluster().await;
-    let create = async |kind: &'static Kind, namespace: &str, object: Value| {
-        code_and_text(admin.create(kind, namespace, &object).await)
-    };
+    let create =
+        async |kind: &Kind, namespace: &str, object: Value| code_and_text(admin.create(kind, namespace, &object).await);
     let cases = [
         (create(&CONFIG_MAP, "default", config_map("a", &json!({}))).await, 200, "ConfigMap"),
         (create(&CONFIG_MAP, "default", config_map("a", &json!({}))).await, 409, "configmaps \"a\" already exists"),

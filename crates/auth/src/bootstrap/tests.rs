@@ -69,7 +69,7 @@ fn names_are_unique_and_objects_valid() {
         assert!(seen.insert(name), "{name:?}");
         let kind = api::kinds::by_kind("rbac.authorization.k8s.io", "v1", name.0).expect("a served kind");
         let mut errors = api::field::Errors::new();
-        (kind.hooks.validate)(object, &mut errors);
+        (kind.hooks().validate)(object, &mut errors);
         assert!(errors.is_empty(), "{name:?}: {errors}");
     }
 }

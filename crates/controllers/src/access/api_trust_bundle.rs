@@ -32,7 +32,7 @@ fn published(change: &dyn Change, keys: &mut Vec<Key>) {
 fn reconcile(view: &dyn View, _: &Key, _: Timestamp) -> Plan {
     let kind = &CLUSTER_TRUST_BUNDLE;
     let pem = &view.cluster().root_ca_pem;
-    let is_served = view.catalog().by_resource(kind.group, kind.version, kind.plural).is_some();
+    let is_served = view.catalog().by_resource(kind.group(), kind.version(), kind.plural()).is_some();
     if !is_served || pem.is_empty() {
         return Plan::default();
     }
@@ -42,12 +42,12 @@ fn reconcile(view: &dyn View, _: &Key, _: Timestamp) -> Plan {
     let actions = match view.cluster_trust_bundles().get("", &name) {
         None => {
             let object = json!({ "metadata": { "name": name }, "spec": spec });
-            vec![Action::Create { kind, namespace: String::new(), object }]
+            vec![Action::Create { kind: kind.clone(), namespace: String::new(), object }]
         }
         Some(current) if current.spec().trust_bundle() != pem => {
             let mut object = current.to_value();
             object["spec"] = spec;
-            vec![Action::Update { kind, part: "", object }]
+            vec![Action::Update { kind: kind.clone(), part: "", object }]
         }
         // The others go last, so that pods always find a bundle.
         Some(_) => {

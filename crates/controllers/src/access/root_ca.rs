@@ -63,7 +63,7 @@ fn is_up_to_date(existing: &ConfigMap, data: &Value) -> bool {
 
 fn create(namespace: &str, data: &Value) -> Action {
     let object = json!({ "metadata": { "name": NAME, "annotations": { ANNOTATION: DESCRIPTION } }, "data": data });
-    Action::Create { kind: &CONFIG_MAP, namespace: namespace.to_owned(), object }
+    Action::Create { kind: CONFIG_MAP.clone(), namespace: namespace.to_owned(), object }
 }
 
 /// Restores the data and the description of a ConfigMap that was changed.
@@ -76,7 +76,7 @@ fn repair(existing: &ConfigMap, data: Value) -> Action {
     let mut object = existing.to_value();
     object["data"] = data;
     meta::set(&mut object, "annotations", Some(annotations.into()));
-    Action::Update { kind: &CONFIG_MAP, part: "", object }
+    Action::Update { kind: CONFIG_MAP.clone(), part: "", object }
 }
 
 #[cfg(test)]

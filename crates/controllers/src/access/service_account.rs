@@ -38,7 +38,7 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     }
 
     let object = json!({ "metadata": { "name": DEFAULT } });
-    let create = Action::Create { kind: &SERVICE_ACCOUNT, namespace: key.name.clone(), object };
+    let create = Action::Create { kind: SERVICE_ACCOUNT.clone(), namespace: key.name.clone(), object };
     Plan { actions: vec![create], wake_at: None }
 }
 

@@ -88,7 +88,7 @@ fn remove_reference(account: &ServiceAccount, secret: &str) -> Option<Action> {
 
     let mut object = account.to_value();
     object["secrets"] = if others.is_empty() { Value::Null } else { others.into() };
-    Some(Action::Update { kind: &SERVICE_ACCOUNT, part: "", object })
+    Some(Action::Update { kind: SERVICE_ACCOUNT.clone(), part: "", object })
 }
 
 /// Adds the missing data. Skips immutable Secrets, and waits while the CA is unknown just after startup.
@@ -114,7 +114,7 @@ fn fill(secret: &Secret, account: &ServiceAccount, ca: &str) -> Option<Action> {
     if lacks("token") {
         return Some(Action::SignToken(object));
     }
-    Some(Action::Update { kind: &SECRET, part: "", object })
+    Some(Action::Update { kind: SECRET.clone(), part: "", object })
 }
 
 #[cfg(test)]

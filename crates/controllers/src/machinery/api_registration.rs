@@ -44,7 +44,7 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
         (None, Some(spec)) => {
             let object =
                 json!({ "metadata": { "name": key.name, "labels": { AUTOMANAGED: MANAGED_BY_CRD } }, "spec": spec });
-            vec![Action::Create { kind: &API_SERVICE, namespace: String::new(), object }]
+            vec![Action::Create { kind: API_SERVICE.clone(), namespace: String::new(), object }]
         }
         (Some(service), None) if is_managed(&service) => vec![Action::delete_unchanged(&API_SERVICE, &service)],
         (Some(service), Some(spec)) if is_managed(&service) && service["spec"] != spec => vec![Action::Patch {

@@ -47,7 +47,7 @@ fn itself_or_conflicting(change: &dyn Change, keys: &mut Vec<Key>) {
 /// Enqueues a CRD when one of its objects is removed, so that it can be finalized after the last one.
 fn emptied(change: &dyn Change, keys: &mut Vec<Key>) {
     let kind = change.kind();
-    if change.removed() && kind.hooks.custom.is_some() {
+    if change.removed() && kind.custom().is_some() {
         keys.push(Key::new("", kind.group_resource()));
     }
 }
@@ -149,7 +149,7 @@ fn finalize(view: &dyn View, definition: &CustomResourceDefinition, now: Timesta
     }
     let Some(kind) = custom::stored(definition.as_value()) else { return vec![remove_finalizer(definition)] };
 
-    let mut remaining = view.list(kind, "").peekable();
+    let mut remaining = view.list(&kind, "").peekable();
     if remaining.peek().is_none() {
         return vec![remove_finalizer(definition)];
     }
@@ -161,7 +161,7 @@ fn finalize(view: &dyn View, definition: &CustomResourceDefinition, now: Timesta
 
     let deletes =
         remaining.filter(|object| !meta::is_being_deleted(object)).take(MAX_DELETES).map(|object| Action::Delete {
-            target: Target::of(kind, &object),
+            target: Target::of(&kind, &object),
             only: Preconditions::uid(&object),
             propagation: Some(Propagation::Background),
         });
@@ -221,7 +221,7 @@ mod tests {
         let world = World::default().with(&DEFINITION, "", "tabs.example.com", definition(&names("tabs", "Tab"), &[]));
         let world = settled(world, "tabs.example.com");
         let found = world.get(&DEFINITION, "", "tabs.example.com").unwrap();
-        assert_eq!(custom::kinds(&found).iter().map(|kind| kind.plural).collect::<Vec<_>>(), ["tabs"]);
+        assert_eq!(custom::kinds(&found).iter().map(|kind| kind.plural()).collect::<Vec<_>>(), ["tabs"]);
         let rival = definition(&names("others", "Tab"), &[]);
         let world = settled(world.with(&DEFINITION, "", "others.example.com", rival), "others.example.com");
         let found = world.get(&DEFINITION, "", "others.example.com").unwrap();
@@ -235,7 +235,7 @@ mod tests {
         let world = World::default().with(&DEFINITION, "", "pads.example.com", definition(&names("pads", "Pad"), &[]));
         let world = settled(world, "pads.example.com");
         let mut object = (*world.get(&DEFINITION, "", "pads.example.com").unwrap()).clone();
-        let kind = custom::kinds(&object)[0];
+        let kind = &custom::kinds(&object)[0];
         object["metadata"]["deletionTimestamp"] = dying(&[])["metadata"]["deletionTimestamp"].clone();
         object["metadata"]["finalizers"] = json!([FINALIZER]);
         let world = world.with(&DEFINITION, "", "pads.example.com", object).with(kind, "n", "one", json!({}));

@@ -43,8 +43,8 @@ const MAX_DEPENDENTS: usize = 500;
 
 /// Returns an object's key: its namespace, and its name after the kind's storage prefix.
 fn key_of(kind: &Kind, namespace: &str, name: &str) -> Option<Key> {
-    let prefix = kind.storage.as_ref()?.prefix;
-    Some(Key::new(if kind.namespaced { namespace } else { "" }, format!("{prefix}/{name}")))
+    let prefix = kind.storage_prefix()?;
+    Some(Key::new(if kind.namespaced() { namespace } else { "" }, format!("{prefix}/{name}")))
 }
 
 /// Enqueues the work that a change causes: the dependents of a deleted object, the owners that it no longer blocks, and
@@ -97,8 +97,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 /// Returns the object for a key that `key_of` built.
 fn find(view: &dyn View, key: &Key) -> Option<Object> {
     let (prefix, name) = key.name.rsplit_once('/')?;
-    let kind =
-        view.catalog().stored().find(|kind| kind.storage.as_ref().is_some_and(|storage| storage.prefix == prefix))?;
+    let kind = view.catalog().stored().find(|kind| kind.storage_prefix() == Some(prefix))?;
     view.get(kind, &key.namespace, name)
 }
 

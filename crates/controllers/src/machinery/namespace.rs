@@ -89,7 +89,7 @@ fn delete_contents(view: &dyn View, namespace: &str, has_pods: bool) -> (Vec<Act
     let mut remaining = RemainingContent::default();
 
     // No other kind is deleted until all pods are gone.
-    for kind in Kinds::Namespaced.each(view.catalog()).filter(|kind| !has_pods || std::ptr::eq(*kind, &raw const POD)) {
+    for kind in Kinds::Namespaced.each(view.catalog()).filter(|kind| !has_pods || kind.is(&POD)) {
         for object in view.list(kind, namespace) {
             let is_terminating = meta::is_being_deleted(&object);
             if is_terminating || meta::finalizers(&object).next().is_some() {
@@ -122,7 +122,7 @@ fn finalize(namespace: &Namespace) -> Option<Action> {
 
     let mut object = namespace.clone();
     object.spec_mut().set_finalizers(others);
-    Some(Action::Update { kind: &NAMESPACE, part: "finalize", object: object.into() })
+    Some(Action::Update { kind: NAMESPACE.clone(), part: "finalize", object: object.into() })
 }
 
 /// Updates the status conditions if anything blocks or has blocked the deletion.
@@ -133,7 +133,7 @@ fn update_conditions(namespace: &Namespace, remaining: &RemainingContent, now: T
 
     let mut object = namespace.clone();
     conditions::set_all(object.status_mut().as_value_mut(), &remaining.conditions(), now);
-    (object != *namespace).then_some(Action::Update { kind: &NAMESPACE, part: "status", object: object.into() })
+    (object != *namespace).then_some(Action::Update { kind: NAMESPACE.clone(), part: "status", object: object.into() })
 }
 
 #[cfg(test)]

@@ -41,8 +41,8 @@ pub const CONTROLLER: Controller = Controller {
 /// claim shrank.
 fn of_reduced_usage(change: &dyn Change, keys: &mut Vec<Key>) {
     let kind = change.kind();
-    let may_shrink = [&POD, &SERVICE, &PERSISTENT_VOLUME_CLAIM].into_iter().any(|other| std::ptr::eq(kind, other));
-    if std::ptr::eq(kind, &RESOURCE_QUOTA) || !(change.removed() || may_shrink) {
+    let may_shrink = [&POD, &SERVICE, &PERSISTENT_VOLUME_CLAIM].into_iter().any(|other| kind.is(other));
+    if kind.is(&RESOURCE_QUOTA) || !(change.removed() || may_shrink) {
         return;
     }
 
@@ -86,11 +86,11 @@ fn of_device_class(change: &dyn Change, keys: &mut Vec<Key>) {
 struct Snapshot<'a>(&'a dyn View);
 
 impl quota::Lookup for Snapshot<'_> {
-    fn get(&self, kind: &'static Kind, namespace: &str, name: &str) -> Option<Object> {
+    fn get(&self, kind: &Kind, namespace: &str, name: &str) -> Option<Object> {
         self.0.get(kind, namespace, name)
     }
 
-    fn list(&self, kind: &'static Kind, namespace: &str) -> Vec<Object> {
+    fn list(&self, kind: &Kind, namespace: &str) -> Vec<Object> {
         self.0.list(kind, namespace).collect()
     }
 }
@@ -123,7 +123,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
             }
 
             // A terminating pod stops counting at a time when nothing is written, so no watch would trigger that run.
-            if std::ptr::eq(kind, &POD) {
+            if kind.is(&POD) {
                 wake_at = sooner(wake_at, quota::usage_end(&object).filter(|end| *end > now));
             }
         }

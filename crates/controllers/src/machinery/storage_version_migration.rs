@@ -62,7 +62,7 @@ pub enum Step {
     /// Rewrites the next batch of objects through the API of `kind`.
     Rewrite {
         /// A served version of the resource.
-        kind: &'static Kind,
+        kind: Kind,
         /// Objects that were written after this revision are up to date.
         checkpoint: u64,
     },
@@ -104,7 +104,7 @@ pub fn plan(input: &MigrationInput<'_>, outcome: Option<&Outcome>) -> Step {
     let Some(kind) = served_kind(input) else {
         return if is_running(migration) { Step::AwaitResource } else { start(input, None) };
     };
-    if kind.storage.is_none() {
+    if !kind.is_stored() {
         let why = format!("resource {:?} is not stored, so it cannot be migrated", resource(migration));
         return finish(input, &Outcome::Failed(why));
     }
@@ -162,17 +162,17 @@ fn has_ended(migration: &StorageVersionMigration) -> bool {
 }
 
 /// Returns the version to write through. The storage version is preferred, because it needs the fewest conversions.
-fn served_kind(input: &MigrationInput<'_>) -> Option<&'static Kind> {
+fn served_kind(input: &MigrationInput<'_>) -> Option<Kind> {
     let resource = input.migration.spec().resource();
-    let versions: Vec<&'static Kind> = match input.definition {
+    let versions: Vec<Kind> = match input.definition {
         // The catalog may still have the previous storage version.
         Some(definition) => custom::kinds(definition.as_value()),
-        None => input.catalog.kinds().filter(|kind| kind.hooks.custom.is_none()).collect(),
+        None => input.catalog.kinds().filter(|kind| kind.custom().is_none()).cloned().collect(),
     };
 
     let matching =
-        versions.into_iter().filter(|kind| kind.group == resource.group() && kind.plural == resource.resource());
-    matching.min_by_key(|kind| kind.stored().version != kind.version)
+        versions.into_iter().filter(|kind| kind.group() == resource.group() && kind.plural() == resource.resource());
+    matching.min_by_key(|kind| kind.stored().version() != kind.version())
 }
 
 fn start(input: &MigrationInput<'_>, checkpoint: Option<u64>) -> Step {

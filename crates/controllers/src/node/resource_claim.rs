@@ -196,7 +196,7 @@ fn create(view: &dyn View, pod: &Pod, requested: &PodResourceClaim, index: usize
     let failed = view
         .failure()
         .map(|why| failure_event(format!("create ResourceClaim: {}", strip_generated_suffix(why, pod.as_value()))));
-    let create = Action::Create { kind: &RESOURCE_CLAIM, namespace: namespace.to_owned(), object };
+    let create = Action::Create { kind: RESOURCE_CLAIM.clone(), namespace: namespace.to_owned(), object };
     failed.into_iter().chain([create]).collect()
 }
 

@@ -9,17 +9,17 @@ use super::*;
 use crate::world::{World, dying};
 
 /// Returns the priority of replacing one top-level field of a stored object.
-fn priority(world: World, kind: &'static Kind, stored: Value, field: &str, value: Value) -> Priority {
+fn priority(world: World, kind: &Kind, stored: Value, field: &str, value: Value) -> Priority {
     let world = world.with(kind, "ns", "x", stored);
     let mut object = Value::clone(&world.object(kind, "ns", "x"));
     object[field] = value;
 
     let part = if field == "status" { "status" } else { "" };
-    Priority::of(&world, &Action::Update { kind, part, object })
+    Priority::of(&world, &Action::Update { kind: kind.clone(), part, object })
 }
 
 /// Returns the priority of changing some fields of the status.
-fn status_priority(kind: &'static Kind, stored: &Value, changes: &Value) -> Priority {
+fn status_priority(kind: &Kind, stored: &Value, changes: &Value) -> Priority {
     let mut status = stored["status"].clone();
     api::patch::merge_parsed(&mut status, changes);
 

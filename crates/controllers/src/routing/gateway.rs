@@ -53,7 +53,7 @@ pub fn key(plural: &str, name: &Name) -> Key {
 }
 
 fn itself(change: &dyn Change, keys: &mut Vec<Key>) {
-    keys.push(key(change.kind().plural, &Name::new(change.namespace(), change.name())));
+    keys.push(key(change.kind().plural(), &Name::new(change.namespace(), change.name())));
 }
 
 /// Enqueues the classes, whose features depend on the CRDs.
@@ -92,9 +92,9 @@ pub fn relevant_state(object: &Value) -> (Vec<(String, String)>, Option<Value>) 
 }
 
 /// Returns the Gateway API kind with this plural, if its CRD is installed.
-pub(super) fn kind(catalog: &Catalog, plural: &str) -> Option<&'static Kind> {
+pub(super) fn kind<'a>(catalog: &'a Catalog, plural: &str) -> Option<&'a Kind> {
     catalog.group(GROUP)?;
-    catalog.stored().find(|kind| kind.group == GROUP && kind.plural == plural)
+    catalog.stored().find(|kind| kind.group() == GROUP && kind.plural() == plural)
 }
 
 /// Updates the status of one object, or of all Gateways for the key `ALL`. A single Gateway's key also syncs its
@@ -142,10 +142,10 @@ fn sync_service(view: &dyn View, key: &Key) -> Option<Action> {
     service::sync(view, &gateway, &class)
 }
 
-fn status_update(kind: &'static Kind, evaluated: &DesiredStatus, now: Timestamp) -> Option<Action> {
+fn status_update(kind: &Kind, evaluated: &DesiredStatus, now: Timestamp) -> Option<Action> {
     let mut object = Value::clone(&evaluated.object);
     object["status"] = evaluated.applied(now)?;
-    Some(Action::Update { kind, part: "status", object })
+    Some(Action::Update { kind: kind.clone(), part: "status", object })
 }
 
 /// Adapts a [`View`] to the lookups that Gateway and route evaluation needs.
@@ -159,7 +159,7 @@ impl std::fmt::Debug for GatewayView<'_> {
 
 impl GatewayObjects for GatewayView<'_> {
     fn get(&self, plural: &str, name: &Name) -> Option<Arc<Value>> {
-        let core = [&CONFIG_MAP, &NAMESPACE, &SECRET, &SERVICE].into_iter().find(|kind| kind.plural == plural);
+        let core = [&CONFIG_MAP, &NAMESPACE, &SECRET, &SERVICE].into_iter().find(|kind| kind.plural() == plural);
         let kind = core.or_else(|| kind(self.0.catalog(), plural))?;
         self.0.get(kind, &name.namespace, &name.name)
     }

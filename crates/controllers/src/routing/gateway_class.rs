@@ -52,11 +52,11 @@ fn reconcile(view: &dyn View, _: &Key, now: Timestamp) -> Plan {
     let create = view.list(kind, "").all(|class| !replaces_built_in(&class)).then(|| {
         let object = json!({
             "apiVersion": kind.api_version(),
-            "kind": kind.kind,
+            "kind": kind.kind(),
             "metadata": { "name": BUILT_IN_CLASS },
             "spec": { "controllerName": gateway::CONTROLLER },
         });
-        Action::Create { kind, namespace: String::new(), object }
+        Action::Create { kind: kind.clone(), namespace: String::new(), object }
     });
     Plan { actions: marker.set_after(view, create).into_iter().collect(), wake_at: None }
 }
@@ -88,9 +88,10 @@ mod tests {
     #[test]
     fn is_created_once_unless_the_user_has_decided() {
         let kind = stored_kind(&classes_definition());
-        let served = || established().with_custom_kinds(&[kind]);
-        let with_class =
-            |name, controller: &str| served().with(kind, "", name, json!({ "spec": { "controllerName": controller } }));
+        let served = || established().with_custom_kinds(std::slice::from_ref(&kind));
+        let with_class = |name, controller: &str| {
+            served().with(&kind, "", name, json!({ "spec": { "controllerName": controller } }))
+        };
         let marked = |uid: &str| {
             served().with(&NAMESPACE, "", "kube-system", json!({ "metadata": { "annotations": { CREATED: uid } } }))
         };

@@ -95,7 +95,7 @@ fn leads_to_proxy(service: &Service) -> bool {
 
 fn create_service() -> Action {
     let object = json!({ "metadata": { "name": NAME, "labels": { LABEL: "" } }, "spec": { "ports": ports() } });
-    Action::Create { kind: &SERVICE, namespace: SYSTEM.into(), object }
+    Action::Create { kind: SERVICE.clone(), namespace: SYSTEM.into(), object }
 }
 
 fn ports() -> Value {

@@ -90,14 +90,14 @@ pub fn find(view: &dyn View, proxy: &ProxyState, now: Timestamp) -> Vec<(Object,
 
     let mut reported = classes::check(view);
 
-    let gateway_kinds = view.catalog().stored().filter(|kind| kind.group == GROUP);
+    let gateway_kinds = view.catalog().stored().filter(|kind| kind.group() == GROUP);
     for kind in [&INGRESS].into_iter().chain(gateway_kinds) {
         for object in view.list(kind, "").filter(|object| !meta::is_being_deleted(object)) {
-            let name = Name::new(meta::namespace(&object), &format!("{}/{}", kind.plural, meta::name(&object)));
+            let name = Name::new(meta::namespace(&object), &format!("{}/{}", kind.plural(), meta::name(&object)));
 
             let mut problems = BTreeSet::new();
-            if kind.group == GROUP {
-                problems.extend(gateways::check(&GatewayView(view), kind.plural, &object));
+            if kind.group() == GROUP {
+                problems.extend(gateways::check(&GatewayView(view), kind.plural(), &object));
             } else {
                 problems.extend(translation_problems(&evaluator, &object));
                 problems.extend(open_paths.find(&name, Ingress::of(&object)).map(|path| unprotected(&path)));
@@ -129,7 +129,7 @@ fn translation_problems(evaluator: &GatewayEvaluator, ingress: &Value) -> Vec<Pr
     let Some(report) = evaluator.findings.ingresses.get(&name) else { return Vec::new() };
 
     let mut messages = report.messages();
-    if let Some(rejection) = evaluator.findings.rejections.get(&Key { plural: INGRESS.plural, name }) {
+    if let Some(rejection) = evaluator.findings.rejections.get(&Key { plural: INGRESS.plural(), name }) {
         messages.extend(rejection.messages());
     }
 

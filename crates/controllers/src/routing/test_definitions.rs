@@ -18,7 +18,7 @@ pub(crate) fn definition(group: &str, kind: &str, plural: &str, scope: &str) -> 
 }
 
 /// Returns the kind that a CRD adds.
-pub(crate) fn stored_kind(definition: &Value) -> &'static Kind {
+pub(crate) fn stored_kind(definition: &Value) -> Kind {
     let catalog = Catalog::with(api::custom::kinds(definition));
-    catalog.stored().find(|kind| definition["spec"]["group"] == kind.group).expect("the kind of the CRD")
+    catalog.stored().find(|kind| definition["spec"]["group"] == kind.group()).expect("the kind of the CRD").clone()
 }

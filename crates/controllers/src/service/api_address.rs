@@ -119,7 +119,11 @@ fn obstacle(view: &dyn View, ip: IpAddr) -> Option<&'static str> {
 fn sync(view: &dyn View) -> Option<Action> {
     let address = virtual_address(view).filter(|address| obstacle(view, address.ip()).is_none());
     let Some(service) = view.services().get(NAMESPACE, NAME) else {
-        return Some(Action::Create { kind: &SERVICE, namespace: NAMESPACE.into(), object: new_service(address?) });
+        return Some(Action::Create {
+            kind: SERVICE.clone(),
+            namespace: NAMESPACE.into(),
+            object: new_service(address?),
+        });
     };
     if !is_api_service(&service) || service.is_being_deleted() {
         return None;

@@ -195,7 +195,7 @@ fn usable(address: &SocketAddr, ipv4: bool) -> bool {
 /// Creates the Service or restores its ports. The API server protects its cluster IP.
 fn service(view: &dyn View, (namespace, name): (&str, &str), desired: Value) -> Option<Action> {
     let Some(existing) = view.services().get(namespace, name) else {
-        return Some(Action::Create { kind: &SERVICE, namespace: namespace.into(), object: desired });
+        return Some(Action::Create { kind: SERVICE.clone(), namespace: namespace.into(), object: desired });
     };
 
     // With a selector, the DNS Service belongs to a DNS server that the user runs.
@@ -215,17 +215,17 @@ fn service(view: &dyn View, (namespace, name): (&str, &str), desired: Value) -> 
 /// Creates an Endpoints or EndpointSlice, or restores its labels and these fields.
 pub(crate) fn upsert(
     view: &dyn View,
-    kind: &'static api::kinds::Kind,
+    kind: &api::kinds::Kind,
     namespace: &str,
     desired: Value,
     fields: &[&str],
 ) -> Option<Action> {
     let Some(existing) = view.get(kind, namespace, meta::name(&desired)) else {
-        return Some(Action::Create { kind, namespace: namespace.into(), object: desired });
+        return Some(Action::Create { kind: kind.clone(), namespace: namespace.into(), object: desired });
     };
 
     // The address type is immutable, so the slice is deleted now and created by the next run.
-    if kind.plural == ENDPOINT_SLICE.plural
+    if kind.plural() == ENDPOINT_SLICE.plural()
         && EndpointSlice::of(&existing).address_type() != EndpointSlice::of(&desired).address_type()
     {
         return Some(Action::delete_unchanged(kind, &existing));
@@ -236,7 +236,7 @@ pub(crate) fn upsert(
         object[*field] = desired[*field].clone();
     }
     meta::set(&mut object, "labels", Some(desired["metadata"]["labels"].clone()));
-    (object != *existing).then_some(Action::Update { kind, part: "", object })
+    (object != *existing).then_some(Action::Update { kind: kind.clone(), part: "", object })
 }
 
 #[cfg(test)]

@@ -117,7 +117,7 @@ fn adopt(service: &Service, slices: &[EndpointSlice]) -> Vec<Action> {
     let update = |slice: &EndpointSlice| {
         let mut object = slice.to_value();
         meta::set(&mut object, "ownerReferences", Some(service_pods::owned_by(service.as_value())));
-        Action::Update { kind: &ENDPOINT_SLICE, part: "", object }
+        Action::Update { kind: ENDPOINT_SLICE.clone(), part: "", object }
     };
     slices.iter().filter(is_foreign).map(update).collect()
 }
@@ -228,10 +228,10 @@ fn change_slices(service: &Service, family: &str, changes: placement::SliceChang
             "addressType": family,
         });
         content.write(&mut object);
-        Action::Create { kind: &ENDPOINT_SLICE, namespace: service.namespace().into(), object }
+        Action::Create { kind: ENDPOINT_SLICE.clone(), namespace: service.namespace().into(), object }
     };
 
-    let update = |object: Value| Action::Update { kind: &ENDPOINT_SLICE, part: "", object };
+    let update = |object: Value| Action::Update { kind: ENDPOINT_SLICE.clone(), part: "", object };
     let deletes = deletes.iter().map(delete);
     creates.into_iter().map(create).chain(updates.into_iter().map(update)).chain(deletes).collect()
 }

@@ -76,7 +76,11 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
         match slices.iter().position(same).map(|index| slices.remove(index)) {
             Some(existing) => actions.extend(update(&existing, &slice)),
             None => {
-                actions.push(Action::Create { kind: &ENDPOINT_SLICE, namespace: key.namespace.clone(), object: slice });
+                actions.push(Action::Create {
+                    kind: ENDPOINT_SLICE.clone(),
+                    namespace: key.namespace.clone(),
+                    object: slice,
+                });
             }
         }
     }
@@ -101,7 +105,7 @@ fn update(existing: &EndpointSlice, desired: &Value) -> Option<Action> {
     for field in ["labels", "annotations", "ownerReferences"] {
         meta::set(&mut object, field, desired["metadata"].get(field).cloned());
     }
-    (object != *existing).then_some(Action::Update { kind: &ENDPOINT_SLICE, part: "", object })
+    (object != *existing).then_some(Action::Update { kind: ENDPOINT_SLICE.clone(), part: "", object })
 }
 
 /// Builds one slice per subset and IP family.

@@ -98,9 +98,9 @@ fn write(view: &dyn View, service: &Service, existing: Option<&Endpoints>, now: 
 
     let namespace = service.namespace().to_owned();
     match existing {
-        None => Some(Action::Create { kind: &ENDPOINTS, namespace, object }),
+        None => Some(Action::Create { kind: ENDPOINTS.clone(), namespace, object }),
         Some(existing) if is_up_to_date(existing, &object) => None,
-        Some(_) => Some(Action::Update { kind: &ENDPOINTS, part: "", object }),
+        Some(_) => Some(Action::Update { kind: ENDPOINTS.clone(), part: "", object }),
     }
 }
 

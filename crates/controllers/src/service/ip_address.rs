@@ -38,7 +38,7 @@ fn of_address(change: &dyn Change, keys: &mut Vec<Key>) {
 /// Returns the Service that an IPAddress names as its parent.
 fn service_of(address: &Value) -> Option<Key> {
     let parent = |field: &str| text(&address["spec"]["parentRef"], field);
-    let is_service = parent("/group").is_empty() && parent("/resource") == SERVICE.plural;
+    let is_service = parent("/group").is_empty() && parent("/resource") == SERVICE.plural();
     (is_service && !parent("/namespace").is_empty()).then(|| Key::new(parent("/namespace"), parent("/name")))
 }
 
@@ -68,9 +68,9 @@ fn create_missing(view: &dyn View, key: &Key) -> Vec<Action> {
     let create = |ip: &str| {
         let labels =
             json!({ "ipaddress.kubernetes.io/ip-family": families::family_of(ip), OF_SERVICES.0: OF_SERVICES.1 });
-        let parent = json!({ "resource": SERVICE.plural, "namespace": key.namespace, "name": key.name });
+        let parent = json!({ "resource": SERVICE.plural(), "namespace": key.namespace, "name": key.name });
         let object = json!({ "metadata": { "name": ip, "labels": labels }, "spec": { "parentRef": parent } });
-        Action::Create { kind: &IP_ADDRESS, namespace: String::new(), object }
+        Action::Create { kind: IP_ADDRESS.clone(), namespace: String::new(), object }
     };
     let is_missing = |ip: &&str| *ip != fields::HEADLESS && view.get(&IP_ADDRESS, "", ip).is_none();
     fields::cluster_ips(&service).into_iter().filter(is_missing).map(create).collect()

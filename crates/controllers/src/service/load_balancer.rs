@@ -108,7 +108,7 @@ fn is_kept_private(service: &Service) -> bool {
 
 /// The listeners of shared Gateways reserve their ports.
 fn of_gateway(change: &dyn Change, keys: &mut Vec<Key>) {
-    if matches!(change.kind().plural, "gateways" | "gatewayclasses") {
+    if matches!(change.kind().plural(), "gateways" | "gatewayclasses") {
         keys.push(addresses());
     }
 }

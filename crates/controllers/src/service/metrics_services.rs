@@ -114,7 +114,7 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
 
     let action = match service.as_ref() {
         None if is_scraped => {
-            Some(Action::Create { kind: &SERVICE, namespace: NAMESPACE.into(), object: component.service() })
+            Some(Action::Create { kind: SERVICE.clone(), namespace: NAMESPACE.into(), object: component.service() })
         }
         // The endpoints controller takes over the Endpoints, and copies the Service's labels to them.
         Some(service) if fields::has_selector(service.as_value()) => None,
@@ -159,12 +159,12 @@ impl Component {
         let subsets = json!([{ "addresses": addresses, "ports": self.ports() }]);
         let Some(existing) = existing else {
             let object = json!({ "metadata": self.metadata(), "subsets": subsets });
-            return Some(Action::Create { kind: &ENDPOINTS, namespace: NAMESPACE.into(), object });
+            return Some(Action::Create { kind: ENDPOINTS.clone(), namespace: NAMESPACE.into(), object });
         };
 
         let mut object = existing.to_value();
         object["subsets"] = subsets;
-        (object != existing).then_some(Action::Update { kind: &ENDPOINTS, part: "", object })
+        (object != existing).then_some(Action::Update { kind: ENDPOINTS.clone(), part: "", object })
     }
 }
 

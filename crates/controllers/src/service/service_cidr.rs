@@ -96,7 +96,7 @@ fn set_protected(range: &Value, protected: bool) -> Action {
 
     let mut object = range.clone();
     meta::set(&mut object, "finalizers", (!finalizers.is_empty()).then(|| finalizers.into()));
-    Action::Update { kind: &SERVICE_CIDR, part: "", object }
+    Action::Update { kind: SERVICE_CIDR.clone(), part: "", object }
 }
 
 fn set_ready(range: &Value, status: &str, reason: &str, message: &str, now: Timestamp) -> Option<Action> {
@@ -107,7 +107,7 @@ fn set_ready(range: &Value, status: &str, reason: &str, message: &str, now: Time
     let mut object = range.clone();
     let ready = json!({ "type": READY, "status": status, "reason": reason, "message": message });
     condition::set(&mut object["status"], ready, now);
-    Some(Action::Update { kind: &SERVICE_CIDR, part: "status", object })
+    Some(Action::Update { kind: SERVICE_CIDR.clone(), part: "status", object })
 }
 
 #[cfg(test)]

@@ -209,7 +209,7 @@ fn attach(volume: &PersistentVolume, node: &str) -> Action {
         "metadata": { "name": attachment_name(handle, driver, node) },
         "spec": { "attacher": driver, "nodeName": node, "source": { "persistentVolumeName": volume.name() } },
     });
-    Action::Create { kind: &VOLUME_ATTACHMENT, namespace: String::new(), object }
+    Action::Create { kind: VOLUME_ATTACHMENT.clone(), namespace: String::new(), object }
 }
 
 /// Keeps a needed attachment and reports the driver's attach error, if any.

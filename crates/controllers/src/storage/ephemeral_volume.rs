@@ -90,7 +90,7 @@ fn create(pod: &Pod, volume: &Volume, name: String) -> Action {
     }
 
     let object = json!({ "metadata": metadata, "spec": template.spec() });
-    Action::Create { kind: &PERSISTENT_VOLUME_CLAIM, namespace: pod.namespace().to_owned(), object }
+    Action::Create { kind: PERSISTENT_VOLUME_CLAIM.clone(), namespace: pod.namespace().to_owned(), object }
 }
 
 #[cfg(test)]

@@ -117,7 +117,7 @@ fn is_shut_down(pod: &Pod) -> bool {
 }
 
 /// Adds the finalizer to a live object, and removes it from an unused terminating one.
-fn protect(kind: &'static Kind, object: &Value, finalizer: &str, is_used: impl FnOnce() -> bool) -> Plan {
+fn protect(kind: &Kind, object: &Value, finalizer: &str, is_used: impl FnOnce() -> bool) -> Plan {
     let is_protected = meta::finalizers(object).any(|name| name == finalizer);
     let needs_change = if meta::is_being_deleted(object) { is_protected && !is_used() } else { !is_protected };
     if !needs_change {
@@ -132,7 +132,7 @@ fn protect(kind: &'static Kind, object: &Value, finalizer: &str, is_used: impl F
 
     let mut new = object.clone();
     meta::set(&mut new, "finalizers", (!finalizers.is_empty()).then(|| finalizers.into()));
-    Plan { actions: vec![Action::Update { kind, part: "", object: new }], wake_at: None }
+    Plan { actions: vec![Action::Update { kind: kind.clone(), part: "", object: new }], wake_at: None }
 }
 
 #[cfg(test)]

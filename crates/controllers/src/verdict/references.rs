@@ -29,7 +29,7 @@ pub(super) fn missing(context: &Context<'_>, pod: &Pod) -> Option<Cause> {
     }
 
     required(pod).into_iter().find_map(|Reference { kind, name, keys }| {
-        let subject = format!("{} {}/{name}", kind.kind, pod.namespace());
+        let subject = format!("{} {}/{name}", kind.kind(), pod.namespace());
         let needed = match context.view.get(kind, pod.namespace(), name) {
             None => subject,
             Some(object) => {

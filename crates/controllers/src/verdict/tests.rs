@@ -108,16 +108,16 @@ fn base() -> World {
 }
 
 /// Returns a world with the workload `web`, whose pods are `p0`, `p1` and so on.
-fn workload(kind: &'static Kind, object: Value, pods: Vec<Value>) -> World {
+fn workload(kind: &Kind, object: Value, pods: Vec<Value>) -> World {
     let world = base().with(kind, "a", "web", object);
-    let (mut world, owner) = match kind.kind {
-        "Deployment" => (world.with(&REPLICA_SET, "a", "child", owned_by(kind.kind, "web")), "child"),
-        "CronJob" if !pods.is_empty() => (world.with(&JOB, "a", "child", owned_by(kind.kind, "web")), "child"),
+    let (mut world, owner) = match kind.kind() {
+        "Deployment" => (world.with(&REPLICA_SET, "a", "child", owned_by(kind.kind(), "web")), "child"),
+        "CronJob" if !pods.is_empty() => (world.with(&JOB, "a", "child", owned_by(kind.kind(), "web")), "child"),
         _ => (world, "web"),
     };
 
     for (index, pod) in pods.into_iter().enumerate() {
-        world = world.with(&POD, "a", &format!("p{index}"), merged(pod, owned_by(kind.kind, owner)));
+        world = world.with(&POD, "a", &format!("p{index}"), merged(pod, owned_by(kind.kind(), owner)));
     }
     world
 }

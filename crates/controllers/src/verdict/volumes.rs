@@ -16,7 +16,7 @@ fn claims(pod: &Pod) -> impl Iterator<Item = String> {
 
 fn cause(pod: &Pod, claim: &str, what: &str) -> Cause {
     let message = format!("pod {} needs volume claim {claim}, {what}", pod.name());
-    Cause::new(Layer::Volume, PERSISTENT_VOLUME_CLAIM.kind, pod.namespace(), claim, message)
+    Cause::new(Layer::Volume, PERSISTENT_VOLUME_CLAIM.kind(), pod.namespace(), claim, message)
 }
 
 /// Returns whether the pod has a volume in its node's data directory.

@@ -111,7 +111,7 @@ impl Workload {
         if self.object.is_null() || (self.is_batch && self.desired > 0) {
             return self.desired.max(to_count(present.count()));
         }
-        if meta::kind(&self.object) == DAEMON_SET.kind {
+        if meta::kind(&self.object) == DAEMON_SET.kind() {
             // The status stops counting a dead node, but the pod stays.
             let nodes: BTreeSet<_> = present.filter_map(|pod| pod.spec().node_name_opt()).collect();
             return self.desired.max(to_count(nodes.len()));

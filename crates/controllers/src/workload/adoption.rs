@@ -55,7 +55,7 @@ impl Adoption {
 
         // The API version is not compared, because an old reference may name one that is no longer served.
         for owner in old.iter().chain(&new).filter_map(|object| controller_of(object)) {
-            if owner.kind() == self.kind.kind {
+            if owner.kind() == self.kind.kind() {
                 keys.push(Key::new(change.namespace(), owner.name()));
             }
         }
@@ -81,7 +81,7 @@ impl Adoption {
         let needs_pod_search = observed == 0 || observed < meta::generation(&owner) || creates_objects(&plan);
 
         let mut adoptions = Vec::new();
-        for kind in self.dependents.iter().filter(|kind| needs_pod_search || kind.kind != POD.kind) {
+        for kind in self.dependents.iter().filter(|kind| needs_pod_search || kind.kind() != POD.kind()) {
             for orphan in selected_orphans(view, kind, &owner) {
                 if (self.rule)(&owner, &orphan) == Ownership::BySelector {
                     adoptions.push(adopt(kind, &orphan, &owner));
@@ -94,7 +94,7 @@ impl Adoption {
     }
 
     /// Lets an owner whose selector matches adopt the orphan.
-    fn find_owner(&self, view: &dyn View, kind: &'static Kind, namespace: &str, name: &str) -> Option<Action> {
+    fn find_owner(&self, view: &dyn View, kind: &Kind, namespace: &str, name: &str) -> Option<Action> {
         let orphan = view.get(kind, namespace, name).filter(|object| is_orphan(object))?;
         let owner = view.list(self.kind, namespace).find(|owner| {
             !meta::is_being_deleted(owner)

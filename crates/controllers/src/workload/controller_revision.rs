@@ -142,7 +142,7 @@ impl<'a> History<'a> {
 
         let object = json!({ "metadata": metadata, "data": data, "revision": number });
         let namespace = namespace.to_owned();
-        CurrentRevision::Missing(Box::new(Action::Create { kind: &CONTROLLER_REVISION, namespace, object }))
+        CurrentRevision::Missing(Box::new(Action::Create { kind: CONTROLLER_REVISION.clone(), namespace, object }))
     }
 
     /// Returns the revision with this name.

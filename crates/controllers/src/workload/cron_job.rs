@@ -51,7 +51,7 @@ const CALENDAR_RETRY: jiff::SignedDuration = jiff::SignedDuration::from_secs(2);
 
 fn of_jobs(change: &dyn Change, keys: &mut Vec<Key>) {
     for job in [change.before_as::<Job>(), change.after_as::<Job>()].into_iter().flatten() {
-        let owner = job.controller_ref().filter(|owner| owner.kind() == CRON_JOB.kind);
+        let owner = job.controller_ref().filter(|owner| owner.kind() == CRON_JOB.kind());
         keys.extend(owner.map(|owner| Key::new(change.namespace(), owner.name())));
     }
 }
@@ -153,7 +153,7 @@ impl Run<'_> {
 
         self.events.push(PendingEvent::normal("SuccessfulCreate", format!("Created job {name}")));
         Some(json!({
-            "apiVersion": JOB.api_version(), "kind": JOB.kind, "name": name, "namespace": job.namespace(),
+            "apiVersion": JOB.api_version(), "kind": JOB.kind(), "name": name, "namespace": job.namespace(),
             "resourceVersion": job.metadata().resource_version(), "uid": job.uid(),
         }))
     }
@@ -242,7 +242,7 @@ impl Run<'_> {
         }
 
         let create = Action::Create {
-            kind: &JOB,
+            kind: JOB.clone(),
             namespace: self.cron_job.namespace().to_owned(),
             object: job_at(self.cron_job, at),
         };

@@ -76,7 +76,7 @@ const SCALED_TO_ZERO: &str = "ScaledToZero";
 ///
 /// # Errors
 /// Fails if the kind is not served or has no scale subresource.
-pub fn target(catalog: &Catalog, autoscaler: &HorizontalPodAutoscaler) -> Result<&'static Kind, LookupError> {
+pub fn target<'a>(catalog: &'a Catalog, autoscaler: &HorizontalPodAutoscaler) -> Result<&'a Kind, LookupError> {
     let reference = autoscaler.spec().scale_target_ref();
     let (group, version) = reference.api_version().split_once('/').unwrap_or(("", reference.api_version()));
 
@@ -91,8 +91,8 @@ pub fn target(catalog: &Catalog, autoscaler: &HorizontalPodAutoscaler) -> Result
     Ok(kind)
 }
 
-fn any_version(catalog: &Catalog, group: &str, kind: &str) -> Result<&'static Kind, LookupError> {
-    let served = catalog.kinds().find(|served| served.group == group && served.kind == kind);
+fn any_version<'a>(catalog: &'a Catalog, group: &str, kind: &str) -> Result<&'a Kind, LookupError> {
+    let served = catalog.kinds().find(|served| served.group() == group && served.kind() == kind);
     served.ok_or_else(|| LookupError::UnknownKind { group: group.to_owned(), kind: kind.to_owned() })
 }
 

@@ -90,7 +90,7 @@ fn orphan_key(namespace: &str, name: &str) -> Key {
 
 /// Returns the pod's controller reference if it is a Job.
 fn owner(pod: &Pod) -> Option<&OwnerReference> {
-    let is_job = |owner: &&OwnerReference| owner.kind() == JOB.kind && owner.api_version() == JOB.api_version();
+    let is_job = |owner: &&OwnerReference| owner.kind() == JOB.kind() && owner.api_version() == JOB.api_version();
     pod.controller_ref().filter(is_job)
 }
 

@@ -53,7 +53,7 @@ const HASH_LABEL: &str = "controller.kubernetes.io/hash";
 /// A StatefulSet owns only the pods named `<set>-<ordinal>`. That includes terminal ones, because it must delete them
 /// to reuse their names.
 fn ownership(set: &Value, dependent: &Value) -> Ownership {
-    let is_pod = api::meta::kind(dependent) == POD.kind;
+    let is_pod = api::meta::kind(dependent) == POD.kind();
     if is_pod && identity::ordinal_of(StatefulSet::of(set), Pod::of(dependent)).is_none() {
         return Ownership::Excluded;
     }

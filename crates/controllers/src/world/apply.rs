@@ -21,13 +21,13 @@ impl World {
     /// Applies one action as the API server would.
     pub(crate) fn apply(&mut self, action: Action) {
         match action {
-            Action::Create { kind, namespace, object } => self.create(kind, &namespace, object),
-            Action::Update { kind, part: "", object } => self.update(kind, &object),
-            Action::Update { kind, part, object } => self.update_status(kind, part, &object),
+            Action::Create { kind, namespace, object } => self.create(&kind, &namespace, object),
+            Action::Update { kind, part: "", object } => self.update(&kind, &object),
+            Action::Update { kind, part, object } => self.update_status(&kind, part, &object),
             Action::Patch { target, part, patch: Patch::Merge(change), .. } => self.merge(&target, part, &change),
             Action::Patch { .. } => panic!("JSON patches are not supported"),
             Action::Delete { target, .. } | Action::ForceDelete { target, .. } => {
-                self.objects.remove(&(prefix(target.kind), target.namespace, target.name));
+                self.objects.remove(&(prefix(&target.kind), target.namespace, target.name));
             }
             Action::DeleteAggregated { .. }
             | Action::SignToken(_)
@@ -38,18 +38,18 @@ impl World {
     }
 
     /// Creates an object as a client would.
-    pub(crate) fn create(&mut self, kind: &'static Kind, namespace: &str, mut object: Value) {
+    pub(crate) fn create(&mut self, kind: &Kind, namespace: &str, mut object: Value) {
         let name = meta::name(&object).to_owned();
-        (kind.hooks.default)(&mut object);
-        (kind.hooks.prepare_create)(&mut object, &Ctx { now: self.now });
+        (kind.hooks().default)(&mut object);
+        (kind.hooks().prepare_create)(&mut object, &Ctx { now: self.now });
         meta::set_creation_timestamp(&mut object, meta::time(self.now));
         let object = complete(kind, namespace, &name, object);
         let before = self.objects.insert((prefix(kind), namespace.to_owned(), name.clone()), object.into());
-        assert!(before.is_none(), "{} {name} already exists", kind.plural);
+        assert!(before.is_none(), "{} {name} already exists", kind.plural());
     }
 
     /// Updates an object. A terminating object is removed with its last finalizer.
-    fn update(&mut self, kind: &'static Kind, object: &Value) {
+    fn update(&mut self, kind: &Kind, object: &Value) {
         if meta::is_being_deleted(object) && meta::finalizers(object).next().is_none() {
             let key = (prefix(kind), meta::namespace(object).to_owned(), meta::name(object).to_owned());
             self.objects.remove(&key);
@@ -58,7 +58,7 @@ impl World {
         self.change(kind, meta::namespace(object), meta::name(object), |stored| *stored = object.clone());
     }
 
-    fn update_status(&mut self, kind: &'static Kind, part: &str, object: &Value) {
+    fn update_status(&mut self, kind: &Kind, part: &str, object: &Value) {
         assert_eq!(part, "status");
         self.change(kind, meta::namespace(object), meta::name(object), |stored| {
             stored["status"] = object["status"].clone();
@@ -68,18 +68,18 @@ impl World {
     }
 
     fn merge(&mut self, target: &Target, part: &str, change: &Value) {
-        self.change(target.kind, &target.namespace, &target.name, |stored| {
+        self.change(&target.kind, &target.namespace, &target.name, |stored| {
             let old = stored.clone();
             patch::merge(stored, change.to_string().as_bytes()).expect("a valid patch");
             match target.kind.subresource(part) {
-                Some(subresource) => subresource.prepare_update(stored, &old),
-                None => (target.kind.hooks.prepare_update)(stored, &old),
+                Some(subresource) => target.kind.prepare_subresource_update(subresource, stored, &old),
+                None => (target.kind.hooks().prepare_update)(stored, &old),
             }
         });
     }
 
     /// Modifies an existing object.
-    pub(crate) fn change(&mut self, kind: &'static Kind, namespace: &str, name: &str, change: impl FnOnce(&mut Value)) {
+    pub(crate) fn change(&mut self, kind: &Kind, namespace: &str, name: &str, change: impl FnOnce(&mut Value)) {
         let mut object = Value::clone(&self.object(kind, namespace, name));
         change(&mut object);
         self.objects.insert((prefix(kind), namespace.to_owned(), name.to_owned()), object.into());

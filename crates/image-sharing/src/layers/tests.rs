@@ -63,6 +63,7 @@ fn frames(interval: Duration) -> BlobStream {
 
 impl World {
     /// Creates `honest` members followed by `others`.
+    #[expect(clippy::disallowed_methods, reason = "a test")]
     fn new(honest: usize, others: &[Behavior]) -> Arc<Self> {
         let behaviors = std::iter::repeat_n(Behavior::Honest, honest).chain(others.iter().copied());
         let members = (0..).map(NodeId).zip(behaviors.map(|behavior| (behavior, &*Box::leak(Box::default()))));

@@ -106,7 +106,7 @@ fn new_pod(workload: &Value, original: Option<&Value>) -> Option<Value> {
     pod["spec"]["volumes"] = volumes.into();
 
     // Only a pod gets requests from its limits, and host ports from `hostNetwork`.
-    (api::kinds::pod::POD.hooks.default)(&mut pod);
+    (api::kinds::pod::POD.hooks().default)(&mut pod);
     Some(pod)
 }
 

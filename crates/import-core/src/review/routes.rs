@@ -85,7 +85,7 @@ pub(super) fn check(objects: &[Value], existing: &[Value], cluster: &Inventory<'
     }
 
     // A running cluster reports these only as Events.
-    for id in positions.keys().filter(|id| id.kind == INGRESS.kind) {
+    for id in positions.keys().filter(|id| id.kind == INGRESS.kind()) {
         let report = snapshot.evaluator.findings.ingresses.get(&Name::new(&id.namespace, &id.name));
         for (reason, message) in report.into_iter().flat_map(|report| report.messages()) {
             if reason.ends_with("Ignored") {
@@ -141,17 +141,18 @@ fn compile_ingresses(snapshot: &mut Snapshot, settings: &Settings) -> Vec<Compil
         let id = ObjectId::of(&object);
         let name = Name::new(&id.namespace, &id.name);
         snapshot.evaluator.findings.ingresses.insert(name.clone(), parsed.report);
-        compiled.push(Compiled { id, key: Key { plural: INGRESS.plural, name }, source: Some(parsed.source) });
+        compiled.push(Compiled { id, key: Key { plural: INGRESS.plural(), name }, source: Some(parsed.source) });
     }
     compiled
 }
 
 fn gateway_objects(snapshot: &Snapshot) -> Vec<(Key, Arc<Value>)> {
     let mut objects = Vec::new();
-    for kind in snapshot.catalog().stored().filter(|kind| kind.group == gateway::GROUP) {
+    for kind in snapshot.catalog().stored().filter(|kind| kind.group() == gateway::GROUP) {
         for object in snapshot.list(kind, "") {
-            objects
-                .extend(Key::new(kind.plural, meta::namespace(&object), meta::name(&object)).map(|key| (key, object)));
+            objects.extend(
+                Key::new(kind.plural(), meta::namespace(&object), meta::name(&object)).map(|key| (key, object)),
+            );
         }
     }
     objects
@@ -194,7 +195,7 @@ fn proxy_state(snapshot: &Snapshot, classes: &Classes) -> ProxyState {
 
     let pod = proxy::pod(vec![PROXY_ADDRESS.into()], Some(Arc::new(stand_ins)));
     let mut state = ProxyState { pod, ..ProxyState::default() };
-    for kind in snapshot.catalog().stored().filter(|kind| kind.group == network_policy::cluster::GROUP) {
+    for kind in snapshot.catalog().stored().filter(|kind| kind.group() == network_policy::cluster::GROUP) {
         for object in snapshot.list(kind, "") {
             let name = ObjectId::of(&object).to_string();
             state.cluster_policies.extend(ClusterPolicy::read(&object).map(|policy| (name, policy)));

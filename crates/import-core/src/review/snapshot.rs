@@ -72,7 +72,7 @@ impl Snapshot {
         let version = meta::api_version(object).rsplit('/').next().unwrap_or_default();
         let Some(kind) = self.catalog.by_kind(group(object), version, meta::kind(object)) else { return };
 
-        let key = key::object(kind.group, kind.plural, meta::namespace(object), meta::name(object));
+        let key = key::object(kind.group(), kind.plural(), meta::namespace(object), meta::name(object));
         self.objects.extend(stored(kind, object).map(|object| (key, Object::new(object))));
     }
 
@@ -116,7 +116,7 @@ impl Snapshot {
 }
 
 /// Returns the kinds that a CustomResourceDefinition serves once it is established.
-fn established_kinds(definition: &Value) -> Vec<&'static Kind> {
+fn established_kinds(definition: &Value) -> Vec<Kind> {
     let status = json!({
         "acceptedNames": definition["spec"]["names"],
         "conditions": [{ "type": "Established", "status": "True" }],
@@ -142,13 +142,13 @@ impl View for Snapshot {
     }
 
     fn get(&self, kind: &Kind, namespace: &str, name: &str) -> Option<Object> {
-        self.objects.get(&key::object(kind.group, kind.plural, namespace, name)).cloned()
+        self.objects.get(&key::object(kind.group(), kind.plural(), namespace, name)).cloned()
     }
 
     fn list<'a>(&'a self, kind: &'a Kind, namespace: &'a str) -> Box<dyn Iterator<Item = Object> + 'a> {
         Box::new(self.with_prefix(match namespace {
-            "" => key::resource(kind.group, kind.plural),
-            _ => key::namespace(kind.group, kind.plural, namespace),
+            "" => key::resource(kind.group(), kind.plural()),
+            _ => key::namespace(kind.group(), kind.plural(), namespace),
         }))
     }
 
@@ -158,7 +158,7 @@ impl View for Snapshot {
     }
 
     fn by_index<'a>(&'a self, kind: &'a Kind, index: &'a str, value: &'a str) -> Box<dyn Iterator<Item = Object> + 'a> {
-        let index = kind.indexes.iter().find(|known| known.name == index);
+        let index = kind.indexes().iter().find(|known| known.name == index);
         let matches =
             move |object: &Object| index.is_some_and(|index| (index.values)(object).iter().any(|own| own == value));
         Box::new(self.list(kind, "").filter(matches))

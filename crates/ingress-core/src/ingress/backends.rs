@@ -101,7 +101,7 @@ impl<'a> Services<'a> {
 
 /// Returns a null view if the Service does not exist.
 fn service(environment: &Environment<'_>, name: &Name) -> Service {
-    environment.get(SERVICE.group, SERVICE.plural, name).unwrap_or_default().into()
+    environment.get(SERVICE.group(), SERVICE.plural(), name).unwrap_or_default().into()
 }
 
 /// Returns the number of the target port, or that of the Service's port if the target has none.
@@ -214,7 +214,7 @@ fn server_in_cluster(environment: &Environment<'_>, backend: Backend) -> Result<
 
 /// Returns whether any NetworkPolicy in a namespace limits incoming connections.
 fn isolates_pods(environment: &Environment<'_>, namespace: &str) -> bool {
-    let prefix = api::key::namespace(NETWORK_POLICY.group, NETWORK_POLICY.plural, namespace);
+    let prefix = api::key::namespace(NETWORK_POLICY.group(), NETWORK_POLICY.plural(), namespace);
     let policies = (environment.lookup)(&prefix).unwrap_or_default();
 
     let policies = policies.as_array().into_iter().flatten().map(NetworkPolicy::of);

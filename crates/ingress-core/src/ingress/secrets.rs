@@ -52,7 +52,7 @@ pub(super) fn get(environment: &Environment<'_>, reference: &str) -> Result<Secr
     }
 
     let name = Name::new(namespace, name);
-    environment.get(SECRET.group, SECRET.plural, &name).map(Secret::from).ok_or(SecretError::Missing(name))
+    environment.get(SECRET.group(), SECRET.plural(), &name).map(Secret::from).ok_or(SecretError::Missing(name))
 }
 
 /// Returns the text under one key.

@@ -41,7 +41,7 @@ pub enum StaticPodError {
 /// Fails if the manifest is not a valid Pod.
 pub fn static_pod(text: &str, node_name: &str) -> Result<Pod, StaticPodError> {
     let text = text.trim_start_matches('\u{feff}').as_bytes();
-    let (file, _) = yaml::parse(text, POD.ty()).map_err(StaticPodError::Syntax)?;
+    let (file, _) = yaml::parse(text, POD.schema()).map_err(StaticPodError::Syntax)?;
 
     let mut pod = bind_to_node(&file, node_name)?;
     POD.default(pod.as_value_mut());

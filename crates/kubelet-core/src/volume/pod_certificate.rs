@@ -123,7 +123,7 @@ pub fn request(
 
     PodCertificateRequest::from(json!({
         "apiVersion": POD_CERTIFICATE_REQUEST.api_version(),
-        "kind": POD_CERTIFICATE_REQUEST.kind,
+        "kind": POD_CERTIFICATE_REQUEST.kind(),
         "metadata": { "namespace": metadata.namespace(), "generateName": "req-", "ownerReferences": [owner] },
         "spec": {
             "signerName": source.signer_name(),

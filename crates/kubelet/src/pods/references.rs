@@ -45,11 +45,11 @@ struct WatchKey {
 impl WatchKey {
     /// Claims and volumes are watched per pod, because a name may refer to a different claim by the time the next pod
     /// arrives.
-    fn new(kind: &Kind, namespace: &str, name: &str, uid: &str) -> Self {
-        let is_per_pod = [PERSISTENT_VOLUME_CLAIM.plural, PERSISTENT_VOLUME.plural].contains(&kind.plural);
+    fn new(kind: &'static Kind, namespace: &str, name: &str, uid: &str) -> Self {
+        let is_per_pod = [PERSISTENT_VOLUME_CLAIM.plural(), PERSISTENT_VOLUME.plural()].contains(&kind.plural());
         let pod = is_per_pod.then(|| uid.to_owned());
 
-        Self { resource: kind.plural, namespace: namespace.to_owned(), name: name.to_owned(), pod }
+        Self { resource: kind.plural(), namespace: namespace.to_owned(), name: name.to_owned(), pod }
     }
 
     /// All pods share one watch of all ClusterTrustBundles, because a pod can select hundreds.
@@ -150,7 +150,7 @@ impl ReferenceCache {
     }
 
     /// Returns the last known state of a Secret, ConfigMap or RuntimeClass that a pod references.
-    pub(crate) fn cached(&self, kind: &Kind, namespace: &str, name: &str) -> Option<Arc<Value>> {
+    pub(crate) fn cached(&self, kind: &'static Kind, namespace: &str, name: &str) -> Option<Arc<Value>> {
         match self.lookup(kind, &WatchKey::new(kind, namespace, name, ""), "") {
             Reference::Found(object) => Some(object),
             Reference::Missing | Reference::Unknown => None,
@@ -208,7 +208,7 @@ impl ReferenceCache {
             Some(informer) => informer.list(),
             None => {
                 self.last_known.object(TRUST_BUNDLES_LISTED, "", pod.metadata().uid())?;
-                self.last_known.objects(CLUSTER_TRUST_BUNDLE.kind)
+                self.last_known.objects(CLUSTER_TRUST_BUNDLE.kind())
             }
         };
 
@@ -264,7 +264,7 @@ impl ReferenceCache {
             return Reference::Unknown;
         }
 
-        match self.last_known.object(kind.kind, namespace, name) {
+        match self.last_known.object(kind.kind(), namespace, name) {
             Some(object) => Reference::Found(object),
             None if is_old_pod && self.last_known.object(&absent_kind(kind), namespace, name).is_some() => {
                 Reference::Missing
@@ -316,7 +316,7 @@ fn absence(kind: &Kind, key: &WatchKey) -> Arc<Value> {
 
 /// Returns the kind under which the checkpoint records that an object of `kind` does not exist.
 fn absent_kind(kind: &Kind) -> String {
-    format!("Absent{}", kind.kind)
+    format!("Absent{}", kind.kind())
 }
 
 /// Returns the names of the volumes that claims are bound to.

@@ -33,13 +33,12 @@ const BATCH_SIZE: usize = 500;
 /// little and their names are sensitive. Pods are recorded by their nodes.
 static LEADER_KINDS: LazyLock<Vec<(Key, &KindMetrics)>> = LazyLock::new(|| {
     let excluded = [&POD, &CONFIG_MAP, &SECRET];
-    let included = KINDS.iter().filter(|metrics| !excluded.iter().any(|kind| std::ptr::eq(metrics.kind, *kind)));
+    let included = KINDS.iter().filter(|metrics| !excluded.iter().any(|kind| metrics.kind.is(kind)));
     included.map(|metrics| (object::prefix(metrics.kind, ""), metrics)).collect()
 });
 
 /// The metric definitions for pods.
-static PODS: LazyLock<Option<&KindMetrics>> =
-    LazyLock::new(|| KINDS.iter().find(|metrics| std::ptr::eq(metrics.kind, &POD)));
+static PODS: LazyLock<Option<&KindMetrics>> = LazyLock::new(|| KINDS.iter().find(|metrics| metrics.kind.is(&POD)));
 
 /// The objects that this node is responsible for at one moment.
 #[derive(Debug, Default)]
@@ -201,7 +200,7 @@ mod tests {
     }
 
     fn put(kind: &'static Kind, name: &str, spec: Value) -> Op {
-        let object = json!({ "apiVersion": "v1", "kind": kind.kind, "metadata": { "name": name, "namespace": "d" }, "spec": spec });
+        let object = json!({ "apiVersion": "v1", "kind": kind.kind(), "metadata": { "name": name, "namespace": "d" }, "spec": spec });
         object::put(kind, object::key(kind, "d", name), &object)
     }
 

@@ -57,7 +57,7 @@ impl ClusterSnapshot {
             for object in list(kind) {
                 let metadata = ObjectMeta::of(&object["metadata"]);
                 let name = metadata.name();
-                let key = if kind.namespaced { format!("{}/{name}", metadata.namespace()) } else { name.into() };
+                let key = if kind.namespaced() { format!("{}/{name}", metadata.namespace()) } else { name.into() };
                 set(&mut snapshot, &key, object);
             }
         }

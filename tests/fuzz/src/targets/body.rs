@@ -11,18 +11,18 @@ const POD: &str = r#"{"apiVersion":"v1","kind":"Pod","metadata":{"name":"a","lab
 
 fn pod(mut object: Value) {
     let kind = api::kinds::by_kind("", "v1", "Pod").expect("served");
-    if strict::conform(&mut object, type_info::ty(kind.type_name)).is_err() || !object.is_object() {
+    if strict::conform(&mut object, type_info::ty(kind.type_name())).is_err() || !object.is_object() {
         return;
     }
 
-    api::default::apply(&mut object, type_info::ty(kind.type_name).expect("known"));
-    (kind.hooks.default)(&mut object);
+    api::default::apply(&mut object, type_info::ty(kind.type_name()).expect("known"));
+    (kind.hooks().default)(&mut object);
 
     let once = object.clone();
-    (kind.hooks.default)(&mut object);
+    (kind.hooks().default)(&mut object);
     assert_eq!(object, once, "defaulting is idempotent");
 
-    (kind.hooks.validate)(&object, &mut api::field::Errors::new());
+    (kind.hooks().validate)(&object, &mut api::field::Errors::new());
 }
 
 /// JSON parsing, followed by schema conformance, defaulting and validation.
@@ -41,7 +41,7 @@ pub(super) const YAML: Target = Target {
     name: "YAML body",
     run: |bytes| {
         let kind = api::kinds::by_kind("", "v1", "Pod").expect("served");
-        if let Ok((object, _)) = yaml::parse(bytes, type_info::ty(kind.type_name)) {
+        if let Ok((object, _)) = yaml::parse(bytes, kind.schema()) {
             let written = serde_saphyr::to_string(&object).expect("JSON can be serialized as YAML");
             let again = yaml::parse(written.as_bytes(), None).map(|(object, _)| object);
             assert_eq!(again.as_ref(), Ok(&object), "the YAML round-trips: {written}");
@@ -86,7 +86,7 @@ pub(super) const PATCHES: Target = Target {
         let original: Value = serde_json::from_str(POD).expect("JSON");
         let _ = patch::json(&mut original.clone(), bytes);
         let _ = patch::merge(&mut original.clone(), bytes);
-        let _ = patch::strategic(&mut original.clone(), bytes, type_info::ty(kind.type_name).expect("known"));
+        let _ = patch::strategic(&mut original.clone(), bytes, type_info::ty(kind.type_name()).expect("known"));
     },
     seeds: || {
         let strategic = json!({ "spec": { "$setElementOrder/containers": [{ "name": "c" }], "containers": [

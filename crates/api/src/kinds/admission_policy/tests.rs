@@ -5,9 +5,9 @@ use crate::field::Errors;
 
 fn error_fields(kind: &Kind, spec: Value) -> Vec<String> {
     let mut object = json!({ "metadata": { "name": "p.example.com" }, "spec": spec });
-    (kind.hooks.default)(&mut object);
+    (kind.hooks().default)(&mut object);
     let mut errors = Errors::new();
-    (kind.hooks.validate)(&object, &mut errors);
+    (kind.hooks().validate)(&object, &mut errors);
     errors.0.iter().map(|error| error.field.clone()).collect()
 }
 

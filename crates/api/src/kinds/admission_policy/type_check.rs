@@ -47,12 +47,12 @@ impl Fields for Resource {
 
 impl Resource {
     fn of(kind: &Kind, definition_of: &dyn Fn(&Kind) -> Option<Value>) -> Option<Self> {
-        if kind.hooks.custom.is_none() {
-            return type_info::ty(kind.type_name).map(Self::BuiltIn);
+        if kind.custom().is_none() {
+            return type_info::ty(kind.type_name()).map(Self::BuiltIn);
         }
 
         let definition = definition_of(kind)?;
-        let version = items(&definition, "/spec/versions").iter().find(|version| version["name"] == kind.version)?;
+        let version = items(&definition, "/spec/versions").iter().find(|version| version["name"] == kind.version())?;
         SchemaType::of(&version["schema"]["openAPIV3Schema"], true).map(Self::Custom)
     }
 }
@@ -74,7 +74,7 @@ pub fn check_types(policy: &mut Value, kinds: &[&Kind], definition_of: &dyn Fn(&
 fn warnings(policy: &Value, kinds: &[&Kind], definition_of: &dyn Fn(&Kind) -> Option<Value>) -> Value {
     let version = text(policy, "/spec/paramKind/apiVersion");
     let name = text(policy, "/spec/paramKind/kind");
-    let parameters = kinds.iter().find(|kind| kind.kind == name && kind.api_version() == version);
+    let parameters = kinds.iter().find(|kind| kind.kind() == name && kind.api_version() == version);
     let parameters = parameters.and_then(|kind| Resource::of(kind, definition_of));
 
     let scope = |kind: &Kind| Some(Scope::new(policy, kind, Resource::of(kind, definition_of)?, parameters.as_ref()));
@@ -105,14 +105,14 @@ fn matched_kinds<'a>(policy: &Value, kinds: &[&'a Kind]) -> Vec<&'a Kind> {
     let has = |rule: &Value, field: &str, name: &str| items(rule, field).iter().any(|one| one == name);
     let is_named = |kind: &Kind| {
         rules.iter().any(|rule| {
-            has(rule, "/apiGroups", kind.group)
-                && has(rule, "/apiVersions", kind.version)
-                && has(rule, "/resources", kind.plural)
+            has(rule, "/apiGroups", kind.group())
+                && has(rule, "/apiVersions", kind.version())
+                && has(rule, "/resources", kind.plural())
         })
     };
 
     let mut matched: Vec<_> = kinds.iter().copied().filter(|kind| is_named(kind)).take(KINDS_MAX).collect();
-    matched.sort_by_key(|kind| (kind.group, kind.version, kind.kind));
+    matched.sort_by_key(|kind| (kind.group(), kind.version(), kind.kind()));
     matched
 }
 
@@ -126,7 +126,7 @@ struct Scope<'a> {
 
 impl<'a> Scope<'a> {
     fn new(policy: &Value, kind: &Kind, object: Resource, parameters: Option<&'a Resource>) -> Self {
-        let kind = format!("{}/{}, Kind={}", kind.group, kind.version, kind.kind);
+        let kind = format!("{}/{}, Kind={}", kind.group(), kind.version(), kind.kind());
         let mut scope = Self { kind, object, parameters, variables: Variables::default() };
         for variable in items(policy, "/spec/variables") {
             // As upstream, a variable that does not fit this kind is untyped and causes no warning.

@@ -3,9 +3,9 @@
 use super::*;
 
 fn error_fields(kind: &Kind, mut object: Value) -> Vec<String> {
-    (kind.hooks.default)(&mut object);
+    (kind.hooks().default)(&mut object);
     let mut errors = Errors::new();
-    (kind.hooks.validate)(&object, &mut errors);
+    (kind.hooks().validate)(&object, &mut errors);
     errors.0.iter().map(|error| error.field.clone()).collect()
 }
 

@@ -56,7 +56,7 @@ impl Carried {
         let mut autoscaler = json!({});
         autoscaler[parent] = json!({});
         autoscaler[parent][field] = value;
-        strict::conform(&mut autoscaler, type_info::ty(super::HORIZONTAL_POD_AUTOSCALER.type_name)).ok()?;
+        strict::conform(&mut autoscaler, type_info::ty(super::HORIZONTAL_POD_AUTOSCALER.type_name())).ok()?;
         autoscaler[parent].get(field).cloned()
     }
 }

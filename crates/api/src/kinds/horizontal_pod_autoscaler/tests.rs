@@ -88,8 +88,8 @@ fn generation_counts_spec_changes_in_every_version() {
             kind.from_storage(&mut old);
             kind.from_storage(&mut new);
 
-            (kind.hooks.prepare_update)(&mut new, &old);
-            assert_eq!(crate::meta::generation(&new), generation, "{}: {change}", kind.version);
+            (kind.hooks().prepare_update)(&mut new, &old);
+            assert_eq!(crate::meta::generation(&new), generation, "{}: {change}", kind.version());
         }
     }
 }
@@ -120,7 +120,7 @@ fn v1_has_defaults_and_validation_of_v2() {
 
     one["spec"]["maxReplicas"] = 0.into();
     let mut errors = Errors::new();
-    (kind.hooks.validate)(&one, &mut errors);
+    (kind.hooks().validate)(&one, &mut errors);
     assert_eq!(errors.0.len(), 2, "{errors:?}");
 
     kind.to_storage(&mut one);
@@ -138,5 +138,5 @@ fn v2beta2_is_an_alias_of_v2() {
     let seen = one.clone();
     kind.to_storage(&mut one);
     assert_eq!((text(&one, "/apiVersion"), &one["spec"]), ("autoscaling/v2", &seen["spec"]));
-    assert!((kind.hooks.warnings)(&seen)[0].contains("use autoscaling/v2"));
+    assert!((kind.hooks().warnings)(&seen)[0].contains("use autoscaling/v2"));
 }

@@ -313,11 +313,11 @@ mod tests {
     fn drops_dynamic_kubelet_config() {
         let whole = || json!({ "spec": { "configSource": {} }, "status": { "config": {} } });
         let mut made = whole();
-        (NODE.hooks.prepare_create)(&mut made, &Ctx { now: Timestamp::UNIX_EPOCH });
+        (NODE.hooks().prepare_create)(&mut made, &Ctx { now: Timestamp::UNIX_EPOCH });
         assert_eq!(made, json!({ "spec": {}, "status": {} }));
 
         let mut changed = whole();
-        (NODE.hooks.prepare_update)(&mut changed, &whole());
+        (NODE.hooks().prepare_update)(&mut changed, &whole());
         assert_eq!(changed, whole());
     }
 }

@@ -17,13 +17,13 @@ fn created(change: &Value) -> Value {
     let mut volume = json!({ "metadata": { "name": "v" }, "spec": spec });
     crate::patch::merge(&mut volume, json!({ "spec": change }).to_string().as_bytes()).expect("a patch");
     crate::default::apply(&mut volume, crate::type_info::ty(TYPE).expect("built in"));
-    (KIND.hooks.default)(&mut volume);
+    (KIND.hooks().default)(&mut volume);
 
     let once = volume.clone();
-    (KIND.hooks.default)(&mut volume);
+    (KIND.hooks().default)(&mut volume);
     assert_eq!(volume, once, "defaults are idempotent");
 
-    (KIND.hooks.prepare_create)(&mut volume, &Ctx { now: Timestamp::UNIX_EPOCH });
+    (KIND.hooks().prepare_create)(&mut volume, &Ctx { now: Timestamp::UNIX_EPOCH });
     volume
 }
 
@@ -34,13 +34,13 @@ fn error_messages(run: impl FnOnce(&mut Errors)) -> Vec<String> {
 }
 
 fn check(change: Value, expect: &[&str]) {
-    assert_eq!(error_messages(|errors| (KIND.hooks.validate)(&created(&change), errors)), expect, "{change}");
+    assert_eq!(error_messages(|errors| (KIND.hooks().validate)(&created(&change), errors)), expect, "{change}");
 }
 
 fn check_update(old: Value, new: Value, expect: &[&str]) {
     let old = created(&old);
     let new = created(&new);
-    assert_eq!(error_messages(|errors| (KIND.hooks.validate_update)(&new, &old, errors)), expect, "{new}");
+    assert_eq!(error_messages(|errors| (KIND.hooks().validate_update)(&new, &old, errors)), expect, "{new}");
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn mount_options_annotation_depends_on_source() {
     let check = |change: Value, expect: &[&str]| {
         let mut volume = created(&change);
         volume["metadata"]["annotations"] = json!({ (warnings::MOUNT_OPTIONS): "ro" });
-        assert_eq!(error_messages(|errors| (KIND.hooks.validate)(&volume, errors)), expect, "{change}");
+        assert_eq!(error_messages(|errors| (KIND.hooks().validate)(&volume, errors)), expect, "{change}");
     };
     check(json!({ "hostPath": null, "nfs": { "server": "a", "path": "/b" } }), &[]);
     check(
@@ -206,7 +206,7 @@ fn stamps_phase_transitions() {
         let old = created(&json!({}));
         let mut new = old.clone();
         crate::patch::merge(&mut new, json!({ "status": status }).to_string().as_bytes()).expect("a patch");
-        (KIND.hooks.stamp)(&mut new, &old, &at(60));
+        (KIND.hooks().stamp)(&mut new, &old, &at(60));
         assert_eq!(new["status"]["lastPhaseTransitionTime"], expect, "{status}");
     };
 
@@ -223,7 +223,7 @@ fn table_and_warnings_match_upstream() {
         "claimRef": { "namespace": "n", "name": "c" },
     }));
     let cells = |volume: &Value| -> Vec<Value> {
-        KIND.columns.iter().map(|column| (column.cell)(volume, Timestamp::UNIX_EPOCH)).collect()
+        KIND.columns().iter().map(|column| (column.cell)(volume, Timestamp::UNIX_EPOCH)).collect()
     };
 
     let expect = ["v", "1Gi", "RWO,RWX", "Retain", "Pending", "n/c", "s", "<unset>", "", "<unknown>", "Filesystem"];
@@ -242,5 +242,5 @@ fn table_and_warnings_match_upstream() {
         r#"spec.nodeAffinity.required.nodeSelectorTerms[0].matchExpressions[0].key: beta.kubernetes.io/os is deprecated since v1.14; use "kubernetes.io/os" instead"#,
         "spec.storageOS: deprecated in v1.22, non-functional in v1.25+",
     ];
-    assert_eq!((KIND.hooks.warnings)(&volume), expect);
+    assert_eq!((KIND.hooks().warnings)(&volume), expect);
 }

@@ -14,13 +14,13 @@ fn created(change: &Value) -> Value {
     let spec = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } } });
     let mut claim = json!({ "metadata": { "name": "c", "namespace": "n" }, "spec": spec });
     crate::patch::merge(&mut claim, json!({ "spec": change }).to_string().as_bytes()).expect("a patch");
-    (KIND.hooks.default)(&mut claim);
+    (KIND.hooks().default)(&mut claim);
 
     let once = claim.clone();
-    (KIND.hooks.default)(&mut claim);
+    (KIND.hooks().default)(&mut claim);
     assert_eq!(claim, once, "defaults are idempotent");
 
-    (KIND.hooks.prepare_create)(&mut claim, &Ctx { now: Timestamp::UNIX_EPOCH });
+    (KIND.hooks().prepare_create)(&mut claim, &Ctx { now: Timestamp::UNIX_EPOCH });
     claim
 }
 
@@ -31,7 +31,7 @@ fn error_messages(run: impl FnOnce(&mut Errors)) -> Vec<String> {
 }
 
 fn check(change: Value, expect: &[&str]) {
-    assert_eq!(error_messages(|errors| (KIND.hooks.validate)(&created(&change), errors)), expect, "{change}");
+    assert_eq!(error_messages(|errors| (KIND.hooks().validate)(&created(&change), errors)), expect, "{change}");
 }
 
 /// Asserts the errors of a merge patch to a claim with this spec and status.
@@ -41,8 +41,8 @@ fn check_update((spec, status): (Value, Value), patch: Value, expect: &[&str]) {
     let mut new = old.clone();
     crate::patch::merge(&mut new, patch.to_string().as_bytes()).expect("a patch");
 
-    (KIND.hooks.prepare_update)(&mut new, &old);
-    assert_eq!(error_messages(|errors| (KIND.hooks.validate_update)(&new, &old, errors)), expect, "{patch}");
+    (KIND.hooks().prepare_update)(&mut new, &old);
+    assert_eq!(error_messages(|errors| (KIND.hooks().validate_update)(&new, &old, errors)), expect, "{patch}");
 }
 
 #[test]
@@ -231,7 +231,7 @@ fn validates_status_resources() {
 fn table_and_warnings_match_upstream() {
     let mut claim = created(&json!({ "storageClassName": "s", "resources": { "requests": { "storage": "1500m" } } }));
     let cells = |claim: &Value| -> Vec<Value> {
-        KIND.columns.iter().map(|column| (column.cell)(claim, Timestamp::UNIX_EPOCH)).collect()
+        KIND.columns().iter().map(|column| (column.cell)(claim, Timestamp::UNIX_EPOCH)).collect()
     };
 
     assert_eq!(cells(&claim), ["c", "Pending", "", "", "", "s", "<unset>", "<unknown>", "Filesystem"]);
@@ -246,5 +246,5 @@ fn table_and_warnings_match_upstream() {
         r#"metadata.annotations[volume.beta.kubernetes.io/storage-class]: deprecated since v1.8; use "storageClassName" attribute instead"#,
         r#"spec.resources.requests[storage]: fractional byte value "1500m" is invalid, must be an integer"#,
     ];
-    assert_eq!((KIND.hooks.warnings)(&claim), expect);
+    assert_eq!((KIND.hooks().warnings)(&claim), expect);
 }

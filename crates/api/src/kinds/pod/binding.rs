@@ -2,6 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/binding-v1/>.
 
+use crate::kinds::BuiltIn;
 use api_json::Value;
 use jiff::Timestamp;
 
@@ -12,7 +13,7 @@ use crate::field::{Errors, Path};
 use crate::meta;
 
 /// Core v1 Binding. It is not stored.
-pub static BINDING: Kind = Kind {
+pub static BINDING: Kind = Kind::built_in(&BuiltIn {
     group: "",
     version: "v1",
     kind: "Binding",
@@ -31,7 +32,7 @@ pub static BINDING: Kind = Kind {
     indexes: &[],
     columns: columns::DEFAULT,
     hooks: Hooks::NONE,
-};
+});
 
 /// The OpenAPI type name.
 pub(super) const TYPE: &str = "io.k8s.api.core.v1.Binding";

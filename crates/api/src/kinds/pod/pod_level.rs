@@ -102,7 +102,7 @@ mod tests {
         let mut pod = defaulted(json!({ "spec": { "resources": *resources, "containers": containers } }));
         assert_eq!(pod["spec"]["resources"], *resources, "admission sees only what the client sent");
 
-        (POD.hooks.prepare_create)(&mut pod, &Ctx { now: Timestamp::UNIX_EPOCH });
+        (POD.hooks().prepare_create)(&mut pod, &Ctx { now: Timestamp::UNIX_EPOCH });
         pod
     }
 
@@ -151,12 +151,12 @@ mod tests {
         omitted["spec"].as_object_mut().expect("a spec").remove("resources");
 
         let mut updated = omitted.clone();
-        (POD.hooks.prepare_update)(&mut updated, &old);
+        (POD.hooks().prepare_update)(&mut updated, &old);
         assert_eq!(updated["spec"]["resources"], old["spec"]["resources"]);
 
         let mut resized = omitted;
         resized["spec"]["containers"][0]["resources"] = json!({ "requests": { "memory": "1Gi" } });
-        POD.subresource("resize").expect("a subresource").prepare_update(&mut resized, &old);
+        POD.prepare_subresource_update(POD.subresource("resize").expect("a subresource"), &mut resized, &old);
         assert_eq!(resized["spec"]["resources"], json!({ "requests": { "cpu": "2", "memory": "1Gi" } }));
     }
 }

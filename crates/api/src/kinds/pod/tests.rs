@@ -8,7 +8,7 @@ use crate::type_info;
 /// Applies all defaults to a pod.
 pub(super) fn defaulted(mut pod: Value) -> Value {
     crate::default::apply(&mut pod, type_info::ty(TYPE).expect("built in"));
-    (POD.hooks.default)(&mut pod);
+    (POD.hooks().default)(&mut pod);
     pod
 }
 

@@ -12,19 +12,19 @@ fn service(spec: Value) -> Value {
 
 fn defaulted(spec: Value) -> Value {
     let mut object = service(spec);
-    (SERVICE.hooks.default)(&mut object);
+    (SERVICE.hooks().default)(&mut object);
 
     let once = object.clone();
-    (SERVICE.hooks.default)(&mut object);
+    (SERVICE.hooks().default)(&mut object);
     assert_eq!(object, once, "defaults are idempotent");
     object
 }
 
 fn created(spec: Value) -> (Value, Vec<String>) {
     let mut object = defaulted(spec);
-    (SERVICE.hooks.prepare_create)(&mut object, &Ctx { now: jiff::Timestamp::UNIX_EPOCH });
+    (SERVICE.hooks().prepare_create)(&mut object, &Ctx { now: jiff::Timestamp::UNIX_EPOCH });
     let mut errors = Errors::new();
-    (SERVICE.hooks.validate)(&object, &mut errors);
+    (SERVICE.hooks().validate)(&object, &mut errors);
     (object, errors.0.iter().map(ToString::to_string).collect())
 }
 
@@ -35,11 +35,11 @@ fn check(spec: Value, expect: &[&str]) {
 fn updated(old: Value, new: Value) -> (Value, Vec<String>) {
     let old = defaulted(old);
     let mut new = defaulted(new);
-    (SERVICE.hooks.prepare_update)(&mut new, &old);
+    (SERVICE.hooks().prepare_update)(&mut new, &old);
 
     let mut errors = Errors::new();
-    (SERVICE.hooks.validate)(&new, &mut errors);
-    (SERVICE.hooks.validate_update)(&new, &old, &mut errors);
+    (SERVICE.hooks().validate)(&new, &mut errors);
+    (SERVICE.hooks().validate_update)(&new, &old, &mut errors);
     (new, errors.0.iter().map(ToString::to_string).collect())
 }
 
@@ -219,7 +219,7 @@ fn update_keeps_allocated_values() {
 
 #[test]
 fn warns_about_ignored_fields() {
-    let check = |spec: Value, expect: &[&str]| assert_eq!((SERVICE.hooks.warnings)(&defaulted(spec)), expect);
+    let check = |spec: Value, expect: &[&str]| assert_eq!((SERVICE.hooks().warnings)(&defaulted(spec)), expect);
     check(json!({ "ports": port(1) }), &[]);
     check(
         json!({ "clusterIPs": ["None"], "sessionAffinity": "ClientIP", "externalName": "x" }),
@@ -235,9 +235,9 @@ fn load_balancer_status_requires_load_balancer_type() {
     let messages = |kind: &str, point: Value| {
         let mut object = defaulted(json!({ "type": kind, "ports": port(1) }));
         object["status"] = json!({ "loadBalancer": { "ingress": [point] } });
-        (SERVICE.hooks.default)(&mut object);
+        (SERVICE.hooks().default)(&mut object);
         let mut errors = Errors::new();
-        (SERVICE.hooks.validate_subresource.expect("status validation"))("status", &object, &object, &mut errors);
+        (SERVICE.hooks().validate_subresource.expect("status validation"))("status", &object, &object, &mut errors);
         errors.0.iter().map(ToString::to_string).collect::<Vec<_>>()
     };
     assert_eq!(messages("LoadBalancer", json!({ "ip": "192.0.2.1" })), [""; 0]);
@@ -258,7 +258,7 @@ fn table_matches_kubectl() {
     let cells = |spec: Value, status: Value| -> Vec<Value> {
         let mut object = service(spec);
         object["status"] = status;
-        SERVICE.columns.iter().map(|column| (column.cell)(&object, jiff::Timestamp::UNIX_EPOCH)).collect()
+        SERVICE.columns().iter().map(|column| (column.cell)(&object, jiff::Timestamp::UNIX_EPOCH)).collect()
     };
     let spec = json!({ "type": "NodePort", "clusterIPs": ["10.0.0.1"], "selector": { "a": "b", "c": "d" },
         "ports": [{ "port": 80, "nodePort": 30001, "protocol": "TCP" }, { "port": 53, "protocol": "UDP" }] });

@@ -12,13 +12,13 @@ const KIND: &Kind = &STORAGE_CLASS;
 fn defaulted(change: &Value) -> Value {
     let mut class = json!({ "metadata": { "name": "s" }, "provisioner": "example.com/p" });
     crate::patch::merge(&mut class, change.to_string().as_bytes()).expect("a patch");
-    (KIND.hooks.default)(&mut class);
+    (KIND.hooks().default)(&mut class);
     class
 }
 
 fn check(change: Value, expect: &[&str]) {
     let mut errors = Errors::new();
-    (KIND.hooks.validate)(&defaulted(&change), &mut errors);
+    (KIND.hooks().validate)(&defaulted(&change), &mut errors);
     assert_eq!(errors.0.iter().map(ToString::to_string).collect::<Vec<_>>(), expect, "{change}");
 }
 
@@ -69,7 +69,7 @@ fn topologies_are_unique() {
 fn provisioning_fields_are_immutable() {
     let check = |change: Value, expect: &[&str]| {
         let mut errors = Errors::new();
-        (KIND.hooks.validate_update)(&defaulted(&change), &defaulted(&json!({})), &mut errors);
+        (KIND.hooks().validate_update)(&defaulted(&change), &defaulted(&json!({})), &mut errors);
         assert_eq!(errors.0.iter().map(ToString::to_string).collect::<Vec<_>>(), expect, "{change}");
     };
     check(json!({ "allowVolumeExpansion": true, "mountOptions": ["ro"], "parameters": {} }), &[]);
@@ -105,11 +105,11 @@ fn the_newest_default_class_wins() {
 fn table_and_warnings_match_upstream() {
     let mut class = defaulted(&json!({ "metadata": { "annotations": { DEFAULT_ANNOTATION: "true" } } }));
     class["allowedTopologies"] = json!([{ "matchLabelExpressions": [{ "key": "beta.kubernetes.io/os" }] }]);
-    let cells: Vec<Value> = KIND.columns.iter().map(|column| (column.cell)(&class, Timestamp::UNIX_EPOCH)).collect();
+    let cells: Vec<Value> = KIND.columns().iter().map(|column| (column.cell)(&class, Timestamp::UNIX_EPOCH)).collect();
     let expect = json!(["s (default)", "example.com/p", "Delete", "Immediate", false, "<unknown>"]);
     assert_eq!(Value::from(cells), expect);
 
     let messages =
         r#"allowedTopologies[0].matchLabelExpressions[0]: deprecated since v1.14; use "kubernetes.io/os" instead"#;
-    assert_eq!((KIND.hooks.warnings)(&class), [messages]);
+    assert_eq!((KIND.hooks().warnings)(&class), [messages]);
 }

@@ -44,7 +44,7 @@ pub(crate) const fn subresource(count_generation: fn(&mut Value, &Value)) -> Sub
 /// Builds the Scale of an object.
 #[must_use]
 pub fn of(kind: &Kind, object: &Value) -> Value {
-    let paths = kind.hooks.custom.and_then(|custom| custom.scale.as_ref());
+    let paths = kind.custom().and_then(|custom| custom.scale.as_ref());
     let (spec, status) = paths.map_or(("/spec/replicas", "/status/replicas"), |paths| (&paths.spec, &paths.status));
 
     let mut scale = json!({
@@ -80,7 +80,7 @@ pub fn apply(kind: &Kind, object: &mut Value, scale: &Value) {
         }
     }
 
-    let paths = kind.hooks.custom.and_then(|custom| custom.scale.as_ref());
+    let paths = kind.custom().and_then(|custom| custom.scale.as_ref());
     let (parent, field) = paths.and_then(|paths| paths.spec.rsplit_once('/')).unwrap_or(("/spec", "replicas"));
     // Walk down to the parent of the replicas field, and create the objects that are missing.
     let mut container = Some(&mut *object);

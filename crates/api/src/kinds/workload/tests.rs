@@ -34,19 +34,19 @@ pub(in crate::kinds) fn object(change: &Value) -> Value {
 /// Builds an object and runs the create hooks.
 pub(in crate::kinds) fn created(kind: &Kind, change: &Value) -> Value {
     let mut object = object(change);
-    crate::default::apply(&mut object, crate::type_info::ty(kind.type_name).expect("built in"));
-    (kind.hooks.default)(&mut object);
+    crate::default::apply(&mut object, crate::type_info::ty(kind.type_name()).expect("built in"));
+    (kind.hooks().default)(&mut object);
     let once = object.clone();
-    (kind.hooks.default)(&mut object);
+    (kind.hooks().default)(&mut object);
     assert_eq!(object, once, "defaults are idempotent");
-    (kind.hooks.prepare_create)(&mut object, &Ctx { now: Timestamp::UNIX_EPOCH });
+    (kind.hooks().prepare_create)(&mut object, &Ctx { now: Timestamp::UNIX_EPOCH });
     object
 }
 
 /// Asserts the errors of creating an object with this change.
 pub(in crate::kinds) fn check(kind: &Kind, change: Value, expect: &[&str]) {
     let mut errors = Errors::new();
-    (kind.hooks.validate)(&created(kind, &change), &mut errors);
+    (kind.hooks().validate)(&created(kind, &change), &mut errors);
     let messages: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
     assert_eq!(messages, expect, "{change}");
 }
@@ -152,9 +152,9 @@ pub(in crate::kinds) fn check_update(
     let old = created(kind, &json!({}));
     let mut new = old.clone();
     change(&mut new);
-    (kind.hooks.prepare_update)(&mut new, &old);
+    (kind.hooks().prepare_update)(&mut new, &old);
     let mut errors = Errors::new();
-    (kind.hooks.validate_update)(&new, &old, &mut errors);
+    (kind.hooks().validate_update)(&new, &old, &mut errors);
     let messages: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
     assert_eq!((meta::generation(&new), messages), (generation, expect.iter().map(|one| (*one).to_owned()).collect()));
     new
@@ -164,7 +164,7 @@ pub(in crate::kinds) fn check_update(
 pub(in crate::kinds) fn check_status(kind: &Kind, status: Value, expect: &[&str]) {
     let old = json!({ "status": { "collisionCount": 1 } });
     let mut errors = Errors::new();
-    let validate = kind.hooks.validate_subresource.expect("the kind validates subresources");
+    let validate = kind.hooks().validate_subresource.expect("the kind validates subresources");
     validate("status", &json!({ "status": status }), &old, &mut errors);
     let messages: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
     assert_eq!(messages, expect);
@@ -174,7 +174,7 @@ pub(in crate::kinds) fn check_status(kind: &Kind, status: Value, expect: &[&str]
 pub(in crate::kinds) fn check_cells(kind: &Kind, spec: &Value, status: Value, expect: Value) {
     let mut object = created(kind, spec);
     object["status"] = status;
-    let cells: Vec<Value> = kind.columns.iter().map(|column| (column.cell)(&object, Timestamp::UNIX_EPOCH)).collect();
+    let cells: Vec<Value> = kind.columns().iter().map(|column| (column.cell)(&object, Timestamp::UNIX_EPOCH)).collect();
     assert_eq!(Value::from(cells), expect);
 }
 

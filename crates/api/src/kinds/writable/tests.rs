@@ -94,7 +94,7 @@ impl Case {
     }
 }
 
-fn widget() -> &'static Kind {
+fn widget() -> Kind {
     let names = json!({ "plural": "widgets", "singular": "widget", "kind": "Widget", "listKind": "WidgetList" });
     let number = json!({ "type": "integer" });
     let part = json!({ "type": "object", "properties": { "capacity": number, "replicas": number } });
@@ -108,12 +108,25 @@ fn widget() -> &'static Kind {
         "metadata": { "name": "widgets.example.com" },
         "spec": { "group": "example.com", "scope": "Namespaced", "names": names, "versions": [version] },
         "status": { "acceptedNames": names, "conditions": [{ "type": "Established", "status": "True" }] },
-    }))[0]
+    }))
+    .remove(0)
 }
 
 /// Builds an object in which each field of `metadata`, `spec`, `status` and any other part has the given value.
 fn filled(kind: &Kind, value: &str) -> Value {
     let mut object = json!({});
+    if let Some(custom) = kind.custom() {
+        object["metadata"] = filled(&POD, value)["metadata"].clone();
+        for (name, part) in custom.raw_schema()["properties"].as_object().unwrap() {
+            part["properties"]
+                .as_object()
+                .unwrap()
+                .keys()
+                .for_each(|field| object[name.as_str()][field.as_str()] = value.into());
+        }
+        return object;
+    }
+
     for part in kind.ty().unwrap().fields.iter() {
         for field in part.shape.object().into_iter().flat_map(|ty| ty.fields.iter()) {
             object[part.name][field.name] = value.into();
@@ -124,9 +137,9 @@ fn filled(kind: &Kind, value: &str) -> Value {
 
 #[test]
 fn every_subresource_lets_through_exactly_upstreams_fields() {
-    for kind in KINDS.iter().copied().chain([widget()]) {
-        for subresource in kind.subresources {
-            let name = format!("{}/{}", kind.plural, subresource.name);
+    for kind in KINDS.iter().copied().chain([&widget()]) {
+        for subresource in kind.subresources() {
+            let name = format!("{}/{}", kind.plural(), subresource.name);
             let case = CASES.iter().find(|case| case.subresources.split_whitespace().any(|listed| listed == name));
             let case = case.unwrap_or_else(|| panic!("{name} has no case"));
 
@@ -135,11 +148,11 @@ fn every_subresource_lets_through_exactly_upstreams_fields() {
             assert_eq!(stored["metadata"]["ownerReferences"], "stored", "{name}");
 
             let mut changed = requested.clone();
-            subresource.prepare_update(&mut changed, &stored);
+            kind.prepare_subresource_update(subresource, &mut changed, &stored);
             let mut added = requested.clone();
-            subresource.writable.restrict(&mut added, &json!({}));
+            kind.writable(subresource).restrict(&mut added, &json!({}));
             let mut removed = json!({});
-            subresource.writable.restrict(&mut removed, &stored);
+            kind.writable(subresource).restrict(&mut removed, &stored);
 
             for (part, fields) in stored.as_object().unwrap() {
                 for field in fields.as_object().unwrap().keys() {
@@ -190,11 +203,11 @@ fn autoscaler_annotations_do_not_cross_between_spec_and_status() {
     let requested = json!({ "metadata": { "annotations": { BEHAVIOR: "new", CONDITIONS: "new", "other": "new" } } });
 
     let mut new = requested.clone();
-    kind.subresource("status").unwrap().prepare_update(&mut new, &old);
+    kind.prepare_subresource_update(kind.subresource("status").unwrap(), &mut new, &old);
     assert_eq!(new["metadata"]["annotations"], json!({ METRICS: "stored", CONDITIONS: "new", "other": "new" }));
 
     let mut new = requested;
-    (kind.hooks.prepare_update)(&mut new, &old);
+    (kind.hooks().prepare_update)(&mut new, &old);
     assert_eq!(new["metadata"]["annotations"], json!({ BEHAVIOR: "new", CONDITIONS: "stored", "other": "new" }));
 }
 
@@ -206,7 +219,11 @@ fn signer_cannot_reword_the_approval() {
     };
 
     let mut new = csr("new");
-    CERTIFICATE_SIGNING_REQUEST.subresource("status").unwrap().prepare_update(&mut new, &csr("stored"));
+    CERTIFICATE_SIGNING_REQUEST.prepare_subresource_update(
+        CERTIFICATE_SIGNING_REQUEST.subresource("status").unwrap(),
+        &mut new,
+        &csr("stored"),
+    );
     let expected = json!([{ "type": "Approved", "reason": "stored" }, { "type": "Failed", "reason": "new" }]);
     assert_eq!(new["status"]["conditions"], expected);
 }
@@ -217,7 +234,7 @@ fn pod_status_keeps_omitted_observed_generations() {
     let old = json!({ "status": { "observedGeneration": 2, "conditions": [condition("a", 1), condition("b", 2)] } });
 
     let mut new = json!({ "status": { "conditions": [{ "type": "b" }, condition("a", 3), { "type": "c" }] } });
-    POD.subresource("status").unwrap().prepare_update(&mut new, &old);
+    POD.prepare_subresource_update(POD.subresource("status").unwrap(), &mut new, &old);
     let conditions = json!([condition("b", 2), condition("a", 3), { "type": "c" }]);
     assert_eq!(new["status"], json!({ "observedGeneration": 2, "conditions": conditions }));
 }

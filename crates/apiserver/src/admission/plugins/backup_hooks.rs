@@ -40,8 +40,8 @@ impl HookChange {
     /// # Errors
     /// 403 if the user may not exec into the pod.
     pub(crate) async fn authorize(&self, shared: &ServerState) -> Result<(), ApiError> {
-        let pod = Attributes::resource(&self.user, "create", POD.group, POD.plural, &self.namespace, &self.pod);
-        let exec = Attributes { version: POD.version, subresource: "exec", ..pod };
+        let pod = Attributes::resource(&self.user, "create", POD.group(), POD.plural(), &self.namespace, &self.pod);
+        let exec = Attributes { version: POD.version(), subresource: "exec", ..pod };
 
         let result = authorizer::authorize(shared, &exec).await;
         if result.is_allowed() {

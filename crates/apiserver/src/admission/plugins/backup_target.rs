@@ -18,7 +18,7 @@ const MEMBERS: &str = "mesh/members/";
 /// node would never become ready. The same change over HTTP is rejected by NodeRestriction.
 pub(crate) fn ignore_kubelet_change(request: &Request, old: &Value, new: &mut Value) {
     let is_member_kubelet = request.user.node_name().is_some() && matches!(request.body, Body::Decoded(_));
-    if !is_member_kubelet || !std::ptr::eq(request.target.kind, &NODE) {
+    if !is_member_kubelet || !request.target.kind.is(&NODE) {
         return;
     }
 

@@ -18,7 +18,7 @@ const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 
 /// Records the requesting user in the spec, overwriting any values that the client sent.
 pub(crate) fn set_requester(request: &Request, object: &mut Value) {
-    if !std::ptr::eq(request.target.kind, &CERTIFICATE_SIGNING_REQUEST) {
+    if !request.target.kind.is(&CERTIFICATE_SIGNING_REQUEST) {
         return;
     }
     let Some(spec) = object.get_mut("spec").and_then(Value::as_object_mut) else { return };
@@ -44,7 +44,7 @@ pub(crate) fn create(request: &Request, object: &CertificateSigningRequest) -> R
     let csr = read(object.as_value()).unwrap_or_default();
     if object.spec().signer_name() == CLIENT_SIGNER && csr.organizations.iter().any(|group| group == "system:masters") {
         let why = format!("use of {CLIENT_SIGNER} signer with system:masters group is not allowed");
-        return Err(ApiError::forbidden(request.target.kind, object.metadata().name(), why));
+        return Err(ApiError::forbidden(&request.target.kind, object.metadata().name(), why));
     }
     Ok(())
 }
@@ -70,7 +70,7 @@ pub(crate) fn update(
     }
 
     let why = format!("user not permitted to {verb} requests with signerName {signer:?}");
-    Err(ApiError::forbidden(request.target.kind, new.metadata().name(), why))
+    Err(ApiError::forbidden(&request.target.kind, new.metadata().name(), why))
 }
 
 /// Checks that the user who decides a PodCertificateRequest has the `sign` permission, and that the certificate is
@@ -90,7 +90,7 @@ pub(super) fn sign_pod_certificate(
         errors.forbidden(&Path::new("spec").child("signerName"), why);
     }
 
-    reject_if_invalid(request.target.kind, new.metadata().name(), &errors)
+    reject_if_invalid(&request.target.kind, new.metadata().name(), &errors)
 }
 
 /// Checks that the user who writes a signer's ClusterTrustBundle has the `attest` permission.
@@ -107,7 +107,7 @@ pub(super) fn attest(
     }
 
     let why = format!("user not permitted to attest for signerName {signer:?}");
-    Err(ApiError::forbidden(request.target.kind, new.metadata().name(), why))
+    Err(ApiError::forbidden(&request.target.kind, new.metadata().name(), why))
 }
 
 /// Returns whether an update changes at most the owners and finalizers. Labels count, because pods select by them.

@@ -38,7 +38,7 @@ pub(super) fn set_default_class(view: &View, ingress: &mut Ingress) {
 
 /// Lets the node change the class of an Ingress whose controller would ignore its protection (ADR 129).
 pub(crate) fn reassign(shared: &ServerState, view: &View, request: &Request, new: &mut Value, old: Option<&Value>) {
-    let is_ingress = std::ptr::eq(request.target.kind, &INGRESS) && request.target.sub.is_none();
+    let is_ingress = request.target.kind.is(&INGRESS) && request.target.sub.is_none();
 
     if is_ingress && let Some(mutate) = shared.ingress_mutator.get() {
         request.warnings.add(Vec::from_iter(mutate(view, new, old)));

@@ -22,9 +22,9 @@ const LABEL: &str = "resource.kubernetes.io/admin-access";
 /// # Errors
 /// 422 if the namespace does not allow it.
 pub(super) fn admin_access(view: &View, kind: &Kind, object: &Value) -> Result<(), ApiError> {
-    let claim_spec = if std::ptr::eq(kind, &RESOURCE_CLAIM) {
+    let claim_spec = if kind.is(&RESOURCE_CLAIM) {
         ResourceClaim::of(object).spec()
-    } else if std::ptr::eq(kind, &RESOURCE_CLAIM_TEMPLATE) {
+    } else if kind.is(&RESOURCE_CLAIM_TEMPLATE) {
         ResourceClaimTemplate::of(object).spec().spec()
     } else {
         return Ok(());
@@ -68,5 +68,5 @@ fn check_namespace(view: &View, kind: &Kind, object: &Value, path: &Path<'_>) ->
         path,
         format!("admin access to devices requires the `{LABEL}: true` label on the containing namespace"),
     );
-    Err(ApiError::invalid(kind.group, kind.kind, meta::name(object), &errors))
+    Err(ApiError::invalid(kind.group(), kind.kind(), meta::name(object), &errors))
 }

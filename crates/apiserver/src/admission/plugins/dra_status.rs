@@ -30,8 +30,8 @@ pub(super) fn authorize(cx: &Context<'_>, old: &ResourceClaim, new: &ResourceCla
         return Ok(());
     }
 
-    let kind = cx.request.target.kind;
-    Err(ApiError::invalid(kind.group, kind.kind, new.metadata().name(), &errors))
+    let kind = &cx.request.target.kind;
+    Err(ApiError::invalid(kind.group(), kind.kind(), new.metadata().name(), &errors))
 }
 
 fn authorize_binding(cx: &Context<'_>, old: &ResourceClaim, new: &ResourceClaim, errors: &mut Errors) {
@@ -70,9 +70,9 @@ fn authorize_drivers(cx: &Context<'_>, old: &ResourceClaim, new: &ResourceClaim,
 
 /// Returns the error message if the user lacks a permission on a subresource of ResourceClaims.
 fn denial(cx: &Context<'_>, verb: &str, subresource: &str, namespace: &str, name: &str) -> Option<String> {
-    let kind = cx.request.target.kind;
-    let claims = Attributes::resource(&cx.request.user, verb, kind.group, kind.plural, namespace, name);
-    let attributes = Attributes { version: kind.version, subresource, ..claims };
+    let kind = &cx.request.target.kind;
+    let claims = Attributes::resource(&cx.request.user, verb, kind.group(), kind.plural(), namespace, name);
+    let attributes = Attributes { version: kind.version(), subresource, ..claims };
     if cx.shared.authorizers.authorize(&attributes).is_allowed() {
         return None;
     }

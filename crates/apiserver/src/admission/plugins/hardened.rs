@@ -44,8 +44,8 @@ pub(super) fn deny_external_ips(cx: &Context<'_>, new: &Service, old: Option<&Se
 
 /// Upstream's EventRateLimit, with a limit for each namespace.
 pub(super) fn limit_events(cx: &Context<'_>, new: &Value) -> Result<(), ApiError> {
-    let kind = cx.request.target.kind;
-    let is_limited = kind.plural == "events" && matches!(kind.group, "" | "events.k8s.io") && is_on(cx.view);
+    let kind = &cx.request.target.kind;
+    let is_limited = kind.plural() == "events" && matches!(kind.group(), "" | "events.k8s.io") && is_on(cx.view);
     if is_limited && !cx.shared.access.event_rate.admit(meta::namespace(new), cx.request.now.as_second()) {
         return Err(ApiError::too_many_requests());
     }

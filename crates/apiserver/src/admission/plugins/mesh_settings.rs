@@ -24,10 +24,10 @@ pub(super) fn check(cx: &Context<'_>, new: &Value, old: Option<&Value>) -> Resul
     } else if target.sub.is_none()
         && let Some(lint) = cx.shared.linter.get()
     {
-        cx.request.warnings.add(lint(cx.view, target.kind, new, old, &mut errors));
+        cx.request.warnings.add(lint(cx.view, &target.kind, new, old, &mut errors));
     }
 
-    decode::reject_if_invalid(target.kind, meta::name(new), &errors)
+    decode::reject_if_invalid(&target.kind, meta::name(new), &errors)
 }
 
 /// Validates a deletion.
@@ -36,7 +36,7 @@ pub(super) fn check_delete(cx: &Context<'_>, old: &Value) -> Result<(), ApiError
 }
 
 fn is_access_settings(cx: &Context<'_>, object: &Value) -> bool {
-    std::ptr::eq(cx.request.target.kind, &SECRET)
+    cx.request.target.kind.is(&SECRET)
         && meta::namespace(object) == access::NAMESPACE
         && access::is_settings(meta::name(object))
 }

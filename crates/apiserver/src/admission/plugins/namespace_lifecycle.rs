@@ -18,7 +18,7 @@ const UNDELETABLE_NAMESPACES: [&str; 3] = ["default", "kube-system", "kube-publi
 /// # Errors
 /// 404 if the namespace does not exist, 403 if it is terminating.
 pub fn check_namespace_active(view: &View, kind: &Kind, namespace: &str, name: &str) -> Result<Vec<Guard>, ApiError> {
-    if !kind.namespaced {
+    if !kind.namespaced() {
         return Ok(Vec::new());
     }
 

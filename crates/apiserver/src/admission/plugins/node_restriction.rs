@@ -25,7 +25,7 @@ pub(super) fn check(cx: &Context<'_>, new: Option<&Value>, old: Option<&Value>) 
     let Context { shared, view, request } = *cx;
 
     // Only a new mirror pod names the UID of its Node.
-    let creates_pod = std::ptr::eq(request.target.kind, &POD) && old.is_none();
+    let creates_pod = request.target.kind.is(&POD) && old.is_none();
     let node_name = request.user.node_name().filter(|_| creates_pod);
     let node = node_name.and_then(|name| view.get(&object::key(&NODE, "", name))).map(|record| object::decode(record));
 
@@ -41,7 +41,7 @@ pub(super) fn check_pod_certificate(cx: &Context<'_>, new: &PodCertificateReques
 
     let spec = new.spec();
     let namespace = &request.target.namespace;
-    let get = |kind: &'static Kind, namespace: &str, name: &str| {
+    let get = |kind: &Kind, namespace: &str, name: &str| {
         view.get(&object::key(kind, namespace, name)).map(|record| object::decode(record))
     };
     let node = get(&NODE, "", node_name);
@@ -56,7 +56,7 @@ pub(super) fn check_pod_certificate(cx: &Context<'_>, new: &PodCertificateReques
     };
     let may_use_signer = || {
         let signer = signer_name::escape(spec.signer_name());
-        let group = request.target.kind.group;
+        let group = request.target.kind.group();
         let account = spec.service_account_name();
         let verb = pod_certificate::REQUEST_VERB;
         let attributes = Attributes::resource(&request.user, verb, group, &signer, namespace, account);
@@ -66,7 +66,7 @@ pub(super) fn check_pod_certificate(cx: &Context<'_>, new: &PodCertificateReques
     match pod_certificate::check(new, &subjects) {
         Ok(()) => Ok(()),
         Err(Denial::SignerNotMounted { .. }) if may_use_signer() => Ok(()),
-        Err(why) => Err(ApiError::forbidden(request.target.kind, new.metadata().name(), why)),
+        Err(why) => Err(ApiError::forbidden(&request.target.kind, new.metadata().name(), why)),
     }
 }
 
@@ -88,7 +88,7 @@ fn denial(request: &Request, new: Option<&Value>, why: RestrictionError) -> ApiE
     // For a create, the name is only in the object.
     let target = &request.target;
     let name = if target.name.is_empty() { new.map_or("", meta::name) } else { &target.name };
-    ApiError::forbidden(target.kind, name, why)
+    ApiError::forbidden(&target.kind, name, why)
 }
 
 fn describe_write<'a>(request: &'a Request, new: Option<&'a Value>, old: Option<&'a Value>) -> Write<'a> {
@@ -101,8 +101,8 @@ fn describe_write<'a>(request: &'a Request, new: Option<&'a Value>, old: Option<
 
     Write {
         operation,
-        group: target.kind.group,
-        resource: target.kind.plural,
+        group: target.kind.group(),
+        resource: target.kind.plural(),
         subresource: target.sub.map_or("", |sub| sub.name),
         namespace: &target.namespace,
         name: &target.name,
@@ -139,7 +139,7 @@ pub(crate) async fn token(shared: &ServerState, request: &Request, token_request
     let user = &request.user;
     let namespace = &request.target.namespace;
     let account = &request.target.name;
-    let forbidden = |why: String| ApiError::forbidden(request.target.kind, account, why);
+    let forbidden = |why: String| ApiError::forbidden(&request.target.kind, account, why);
 
     let write = describe_write(request, Some(token_request), None);
     let result =

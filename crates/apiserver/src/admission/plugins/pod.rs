@@ -19,12 +19,7 @@ pub(super) fn forbidden(pod: &Pod, why: &str) -> ApiError {
 }
 
 /// Returns an object and a precondition that it stays unchanged.
-pub(super) fn read<T: From<Value>>(
-    view: &View,
-    kind: &'static Kind,
-    namespace: &str,
-    name: &str,
-) -> Option<(T, Guard)> {
+pub(super) fn read<T: From<Value>>(view: &View, kind: &Kind, namespace: &str, name: &str) -> Option<(T, Guard)> {
     let key = object::key(kind, namespace, name);
     let record = view.get(&key)?;
     Some((object::decode_and_cache(record).into(), Guard::Unchanged(key, record.modified)))

@@ -61,12 +61,12 @@ pub(crate) fn check(
     new: &Value,
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
-    let kind = request.target.kind;
-    if std::ptr::eq(kind, &NAMESPACE) && request.target.sub.is_none() {
+    let kind = &request.target.kind;
+    if kind.is(&NAMESPACE) && request.target.sub.is_none() {
         return check_namespace_labels(&settings(shared, view), request, new, old);
     }
     let Some(pod) = pod_or_template(request, new) else { return Ok(()) };
-    let is_pod = std::ptr::eq(kind, &POD);
+    let is_pod = kind.is(&POD);
 
     let settings = settings(shared, view);
     let namespace = meta::namespace(new);
@@ -86,12 +86,12 @@ pub(crate) fn check(
 
 /// Returns the pod or the pod template that a request writes.
 fn pod_or_template<'a>(request: &Request, object: &'a Value) -> Option<&'a Pod> {
-    let kind = request.target.kind;
+    let kind = &request.target.kind;
     match request.target.sub {
         Some(sub) if IGNORED_SUBRESOURCES.contains(&sub.name) => None,
-        _ if std::ptr::eq(kind, &POD) => Some(Pod::of(object)),
+        _ if kind.is(&POD) => Some(Pod::of(object)),
         Some(_) => None,
-        None => template(kind.group, kind.plural, object),
+        None => template(kind.group(), kind.plural(), object),
     }
 }
 
@@ -112,9 +112,9 @@ fn apply_verdict(
     is_new: bool,
 ) -> Result<(), ApiError> {
     let Verdict { denied, warning, audit } = verdict;
-    let kind = request.target.kind;
+    let kind = &request.target.kind;
     let name = meta::name(object);
-    let is_pod = std::ptr::eq(kind, &POD);
+    let is_pod = kind.is(&POD);
     let part = request.target.sub.map_or("", |sub| sub.name);
     let count = |mode, of, denied| {
         shared.metrics.observe_pod_security(&PodSecurityEvaluation { mode, of, denied, is_new, is_pod, part })
@@ -130,7 +130,7 @@ fn apply_verdict(
         request.audit.annotate("pod-security.kubernetes.io/audit-violations", || why.clone());
         info!(
             user = request.user.name,
-            resource = kind.plural,
+            resource = kind.plural(),
             namespace = meta::namespace(object),
             name,
             why,

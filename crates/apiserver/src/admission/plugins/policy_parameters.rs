@@ -24,7 +24,7 @@ use crate::status::ApiError;
 /// # Errors
 /// 422 if the write selects parameters that the user may not read.
 pub(super) fn check(cx: &Context<'_>, new: &Value, old: Option<&Value>) -> Verdict {
-    let is = |kind: &Kind| std::ptr::eq(cx.request.target.kind, kind);
+    let is = |kind: &Kind| cx.request.target.kind.is(kind);
 
     if is(&VALIDATING_ADMISSION_POLICY) || is(&MUTATING_ADMISSION_POLICY) {
         check_policy(cx, new, old).map(|()| Vec::new())
@@ -81,12 +81,13 @@ fn require(
     kind: Option<&ParamKind>,
     read: &Read<'_>,
 ) -> Result<(), ApiError> {
+    let catalogs = cx.shared.catalogs.current();
     let (group, resource) = match kind {
         None => ("*", "*"),
         Some(kind) => {
             let (group, version) = kind.api_version().split_once('/').unwrap_or(("", kind.api_version()));
-            let served = cx.shared.catalogs.current().catalog.by_kind(group, version, kind.kind());
-            (group, served.map_or("*", |served| served.plural))
+            let served = catalogs.catalog.by_kind(group, version, kind.kind());
+            (group, served.map_or("*", |served| served.plural()))
         }
     };
 
@@ -98,5 +99,5 @@ fn require(
     let mut errors = Errors::new();
     let why = format!("the user must be able to read the parameters: {}", attributes.forbidden());
     errors.forbidden(&Path::new("spec").child(field), why);
-    decode::reject_if_invalid(cx.request.target.kind, meta::name(object), &errors)
+    decode::reject_if_invalid(&cx.request.target.kind, meta::name(object), &errors)
 }

@@ -35,12 +35,12 @@ pub(super) fn escalation(
     new: &Value,
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
-    let kind = request.target.kind;
-    if kind.group != auth::rbac::GROUP {
+    let kind = &request.target.kind;
+    if kind.group() != auth::rbac::GROUP {
         return Ok(());
     }
 
-    let checked = shared.authorizers.with(|index, authorizer| match kind.kind {
+    let checked = shared.authorizers.with(|index, authorizer| match kind.kind() {
         "Role" | "ClusterRole" => {
             auth::rbac::check_role(index, authorizer, &request.user, &request.target.name, new, old)
         }

@@ -32,10 +32,10 @@ use crate::status::ApiError;
 /// Fails if the store cannot be read.
 pub(crate) async fn lock_namespace(
     shared: &ServerState,
-    kind: &'static Kind,
+    kind: &Kind,
     namespace: &str,
 ) -> Result<Option<OwnedMutexGuard<()>>, ApiError> {
-    if !kind.namespaced {
+    if !kind.namespaced() {
         return Ok(None);
     }
 
@@ -57,7 +57,7 @@ pub(crate) async fn lock_namespace(
 
 /// Returns whether an update can increase usage, which applies to Services, claims and pod resizes.
 pub(crate) fn can_increase_usage(kind: &Kind, subresource: &str) -> bool {
-    let is = |other: &Kind| std::ptr::eq(kind, other);
+    let is = |other: &Kind| kind.is(other);
     match subresource {
         "" => is(&SERVICE) || is(&PERSISTENT_VOLUME_CLAIM),
         // The status holds the resources allocated to the claim during an expansion.
@@ -69,18 +69,18 @@ pub(crate) fn can_increase_usage(kind: &Kind, subresource: &str) -> bool {
 /// Returns whether an update moves a pod from the `NotTerminating` scope to `Terminating`.
 fn enters_scope(kind: &Kind, old: &Value, new: &Value) -> bool {
     let has_deadline = |pod: &Value| Pod::of(pod).spec().active_deadline_seconds_opt().is_some();
-    std::ptr::eq(kind, &POD) && !has_deadline(old) && has_deadline(new)
+    kind.is(&POD) && !has_deadline(old) && has_deadline(new)
 }
 
 /// Looks up objects in a snapshot of the store.
 struct Stored<'a>(&'a View);
 
 impl quota::Lookup for Stored<'_> {
-    fn get(&self, kind: &'static Kind, namespace: &str, name: &str) -> Option<Arc<Value>> {
+    fn get(&self, kind: &Kind, namespace: &str, name: &str) -> Option<Arc<Value>> {
         self.0.get(&object::key(kind, namespace, name)).map(|record| Arc::new(object::decode(record)))
     }
 
-    fn list(&self, kind: &'static Kind, namespace: &str) -> Vec<Arc<Value>> {
+    fn list(&self, kind: &Kind, namespace: &str) -> Vec<Arc<Value>> {
         self.0.range(&object::prefix(kind, namespace), None).map(|record| Arc::new(object::decode(record))).collect()
     }
 }
@@ -98,13 +98,13 @@ fn flag_key(namespace: &str) -> Key {
 pub fn charge(
     view: &View,
     request: &Request,
-    kind: &'static Kind,
+    kind: &Kind,
     old: Option<&Value>,
     new: &Value,
 ) -> Result<(Vec<Guard>, Vec<Op>), ApiError> {
     let namespace = meta::namespace(new);
     let subresource = request.target.sub.map_or("", |sub| sub.name);
-    if !kind.namespaced
+    if !kind.namespaced()
         || old.is_some_and(|old| !can_increase_usage(kind, subresource) && !enters_scope(kind, old, new))
     {
         return Ok((Vec::new(), Vec::new()));
@@ -113,7 +113,7 @@ pub fn charge(
     let flag_value = view.flag(&flag_key(namespace));
     let mut guards = vec![Guard::Flag(flag_key(namespace), flag_value.into())];
     let mut ops = Vec::new();
-    if old.is_none() && std::ptr::eq(kind, &RESOURCE_QUOTA) {
+    if old.is_none() && kind.is(&RESOURCE_QUOTA) {
         ops.push(Op::SetFlag(flag_key(namespace), meta::uid(new).into()));
     }
 

@@ -98,8 +98,8 @@ impl EventWriter {
             metadata["annotations"] = json!({ INITIAL_END: "true" });
         }
 
-        let kind = self.renderer.kind;
-        let object = json!({ "kind": kind.kind, "apiVersion": kind.api_version(), "metadata": metadata });
+        let kind = &self.renderer.kind;
+        let object = json!({ "kind": kind.kind(), "apiVersion": kind.api_version(), "metadata": metadata });
         match self.renderer.format.shape {
             Shape::Whole => object,
             Shape::Partial(version) => partial(version, &object),

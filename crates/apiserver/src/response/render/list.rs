@@ -53,16 +53,16 @@ impl Renderer {
     }
 
     /// Returns the list's kind and `apiVersion`.
-    pub(super) fn list_kind(&self) -> (&'static str, String) {
+    pub(super) fn list_kind(&self) -> (&str, String) {
         match self.format.shape {
             Shape::Partial(version) => ("PartialObjectMetadataList", version.api_version().to_owned()),
-            _ => (self.kind.list_kind, self.kind.api_version()),
+            _ => (self.kind.list_kind(), self.kind.api_version()),
         }
     }
 
     /// Returns whether list items have `apiVersion` and `kind`. As in Kubernetes, those of built-in kinds do not.
     fn items_have_kind(&self) -> bool {
-        self.kind.hooks.custom.is_some() || matches!(self.format.shape, Shape::Partial(_))
+        self.kind.custom().is_some() || matches!(self.format.shape, Shape::Partial(_))
     }
 
     /// Returns the JSON of the list up to the opening bracket of `items`.

@@ -35,7 +35,7 @@ impl Renderer {
     fn envelope_head(&self, length: usize) -> Vec<u8> {
         match self.format.shape {
             Shape::Partial(version) => protobuf::envelope(version.api_version(), "PartialObjectMetadata", length),
-            _ => protobuf::envelope(&self.kind.api_version(), self.kind.kind, length),
+            _ => protobuf::envelope(&self.kind.api_version(), self.kind.kind(), length),
         }
     }
 

@@ -47,13 +47,13 @@ pub fn of_one(renderer: &Renderer, version: MetaVersion, object: &Value) -> Valu
 /// Returns the Table for a list.
 #[must_use]
 pub fn of_list(renderer: &Renderer, version: MetaVersion, items: &Items) -> Value {
-    let rows = items.records.iter().map(|record| row(renderer, version, &object::served(renderer.kind, record)));
+    let rows = items.records.iter().map(|record| row(renderer, version, &object::served(&renderer.kind, record)));
     table(renderer, version, list_metadata(items), rows.collect())
 }
 
 fn table(renderer: &Renderer, version: MetaVersion, metadata: Value, rows: Vec<Value>) -> Value {
     let column = |c: &api::kinds::Column| json!({ "name": c.name, "type": c.r#type, "format": c.format, "description": c.description, "priority": c.priority });
-    let columns: Vec<_> = renderer.kind.columns.iter().map(column).collect();
+    let columns: Vec<_> = renderer.kind.columns().iter().map(column).collect();
     json!({ "kind": "Table", "apiVersion": version.api_version(), "metadata": metadata, "columnDefinitions": columns, "rows": rows })
 }
 

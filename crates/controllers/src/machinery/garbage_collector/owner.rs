@@ -88,8 +88,8 @@ impl<'a> Owners<'a> {
 
 fn state(view: &dyn View, namespace: &str, reference: &OwnerReference) -> State {
     let kind = kind(view.catalog(), reference.api_version(), reference.kind());
-    let Some(kind) = kind.filter(|kind| kind.storage.is_some()) else { return State::Unknown };
-    if kind.namespaced && namespace.is_empty() {
+    let Some(kind) = kind.filter(|kind| kind.is_stored()) else { return State::Unknown };
+    if kind.namespaced() && namespace.is_empty() {
         return State::Misplaced;
     }
 
@@ -102,14 +102,14 @@ fn state(view: &dyn View, namespace: &str, reference: &OwnerReference) -> State 
 
 /// Returns the referenced owner. An object with the same name but another UID does not match.
 pub(super) fn find(view: &dyn View, namespace: &str, reference: &OwnerReference) -> Option<Object> {
-    let kind = kind(view.catalog(), reference.api_version(), reference.kind()).filter(|kind| kind.storage.is_some())?;
-    let namespace = if kind.namespaced { namespace } else { "" };
+    let kind = kind(view.catalog(), reference.api_version(), reference.kind()).filter(|kind| kind.is_stored())?;
+    let namespace = if kind.namespaced() { namespace } else { "" };
     let owner = view.get(kind, namespace, reference.name());
     owner.filter(|owner| meta::uid(owner) == reference.uid())
 }
 
 /// Returns the stored kind for an API version and kind, if it is served.
-pub(super) fn kind(catalog: &Catalog, api_version: &str, kind: &str) -> Option<&'static Kind> {
+pub(super) fn kind<'a>(catalog: &'a Catalog, api_version: &str, kind: &str) -> Option<&'a Kind> {
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
     catalog.by_kind(group, version, kind).map(Kind::stored)
 }

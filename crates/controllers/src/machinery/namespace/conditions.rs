@@ -29,7 +29,7 @@ pub(super) struct Condition {
 
 impl RemainingContent {
     pub(super) fn add(&mut self, kind: &Kind, object: &Value) {
-        *self.objects.entry(format!("{}.{}", kind.plural, kind.group)).or_default() += 1;
+        *self.objects.entry(format!("{}.{}", kind.plural(), kind.group())).or_default() += 1;
         for finalizer in meta::finalizers(object) {
             *self.finalizers.entry(finalizer.to_owned()).or_default() += 1;
         }

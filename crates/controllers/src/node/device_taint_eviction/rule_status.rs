@@ -113,7 +113,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     });
     let mut object = rule.to_value();
     condition::set_in(&mut object, condition, now);
-    Plan { actions: vec![Action::Update { kind: &DEVICE_TAINT_RULE, part: "status", object }], wake_at: None }
+    Plan { actions: vec![Action::Update { kind: DEVICE_TAINT_RULE.clone(), part: "status", object }], wake_at: None }
 }
 
 /// Returns the reason and message for the effect NoExecute.

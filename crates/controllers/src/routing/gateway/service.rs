@@ -55,7 +55,7 @@ pub(crate) fn sync_owned(view: &dyn View, owner: &Value, name: Name, desired: Op
 
     let Some(existing) = existing else {
         let object = completed(desired?);
-        return Some(Action::Create { kind: &SERVICE, namespace: name.namespace, object });
+        return Some(Action::Create { kind: SERVICE.clone(), namespace: name.namespace, object });
     };
 
     let target = Target::of(&SERVICE, &existing);

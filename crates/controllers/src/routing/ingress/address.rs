@@ -135,7 +135,7 @@ fn desired_service(class: &IngressClass, name: &Name, requested: &[IpAddr]) -> V
 
     let owner = json!({
         "apiVersion": INGRESS_CLASS.api_version(),
-        "kind": INGRESS_CLASS.kind,
+        "kind": INGRESS_CLASS.kind(),
         "name": class.name(),
         "uid": class.uid(),
         "controller": true,

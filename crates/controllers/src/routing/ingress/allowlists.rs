@@ -33,7 +33,7 @@ impl BlindAllowlists {
 
         let kinds = view.catalog().stored();
         let kinds =
-            kinds.filter(|kind| MIDDLEWARE_GROUPS.contains(&kind.group) && kind.plural.starts_with("middleware"));
+            kinds.filter(|kind| MIDDLEWARE_GROUPS.contains(&kind.group()) && kind.plural().starts_with("middleware"));
         Self::of(kinds.flat_map(|kind| view.list(kind, "")).collect())
     }
 

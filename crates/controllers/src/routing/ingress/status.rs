@@ -93,7 +93,8 @@ impl<'a> StatusInputs<'a> {
     /// Returns the parts of an Ingress that are not served as written.
     pub(super) fn rule_problems(&self, ingress: &Ingress) -> Vec<Problem> {
         let Some(report) = self.report(ingress) else { return Vec::new() };
-        let rejection = self.findings.rejections.get(&gateway::Key { plural: INGRESS.plural, name: name_of(ingress) });
+        let rejection =
+            self.findings.rejections.get(&gateway::Key { plural: INGRESS.plural(), name: name_of(ingress) });
 
         let rejected = rejection.into_iter().flat_map(|rejection| rejection.messages());
         let messages = report.messages().into_iter().chain(rejected);

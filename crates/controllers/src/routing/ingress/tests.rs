@@ -98,7 +98,7 @@ fn excluded_workers_are_not_advertised_and_denied_hosts_are_reported() {
     evaluator
         .findings
         .rejections
-        .insert(gateway::Key { plural: INGRESS.plural, name: Name::new("d", "web") }, rejection);
+        .insert(gateway::Key { plural: INGRESS.plural(), name: Name::new("d", "web") }, rejection);
     let warning = world_with(json!({}), "mesh", evaluator).planned(&CONTROLLER, &Key::new("d", "web"));
     assert!(warning[0].ends_with(r#"{"ingress":[{"ip":"192.0.2.2"}]}}}"#), "{warning:?}");
     assert!(warning[1].starts_with("event HostnameConflict: host a.test is not served: it belongs to namespace other"));

@@ -96,7 +96,8 @@ fn can_share(service: &Service) -> bool {
 /// Returns the problems of Traefik's routes in a namespace, or in all namespaces if it is empty.
 pub(super) fn route_problems(view: &dyn View, classes: &Classes, namespace: &str) -> Vec<Problem> {
     let kinds = view.catalog().stored();
-    let kinds = kinds.filter(|kind| MIDDLEWARE_GROUPS.contains(&kind.group) && ROUTE_PLURALS.contains(&kind.plural));
+    let kinds =
+        kinds.filter(|kind| MIDDLEWARE_GROUPS.contains(&kind.group()) && ROUTE_PLURALS.contains(&kind.plural()));
     let mut routes = kinds.flat_map(|kind| view.list(kind, namespace)).peekable();
 
     if routes.peek().is_none() {

@@ -40,7 +40,7 @@ impl<'a> Checker<'a> {
 
     pub(super) fn check(&self, object: &Value, source: &Source) -> Vec<Problem> {
         let mut problems = Vec::new();
-        let is_ingress = meta::kind(object) == INGRESS.kind;
+        let is_ingress = meta::kind(object) == INGRESS.kind();
 
         // The backend of a passthrough Ingress has the certificate, and a canary uses that of its primary.
         let passes_through = listeners(source).any(|listener| listener.protocol == Protocol::Passthrough);

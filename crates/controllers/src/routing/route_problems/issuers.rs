@@ -101,7 +101,7 @@ impl CertManager {
     fn read(view: &dyn View) -> Self {
         let mut kinds = view.catalog().stored();
         let certificates =
-            kinds.find(|kind| kind.group == cert_manager::GROUP && kind.plural == cert_manager::CERTIFICATES);
+            kinds.find(|kind| kind.group() == cert_manager::GROUP && kind.plural() == cert_manager::CERTIFICATES);
         let Some(certificates) = certificates else { return Self::Absent };
 
         if view.deployments().list("").any(|deployment| runs_controller(&deployment)) {

@@ -34,7 +34,7 @@ pub fn affected_services(route: &Value, problem: &Problem) -> BTreeSet<Name> {
 
 /// Returns the ports of each Service that the routes of its namespace use.
 pub(crate) fn routed_ports(view: &dyn View) -> BTreeMap<Name, BTreeSet<Port>> {
-    let gateway_kinds = view.catalog().stored().filter(|kind| kind.group == GROUP);
+    let gateway_kinds = view.catalog().stored().filter(|kind| kind.group() == GROUP);
     let routes = [&INGRESS].into_iter().chain(gateway_kinds).flat_map(|kind| view.list(kind, ""));
 
     let mut ports: BTreeMap<Name, BTreeSet<Port>> = BTreeMap::new();
@@ -49,7 +49,7 @@ pub(crate) fn routed_ports(view: &dyn View) -> BTreeMap<Name, BTreeSet<Port>> {
 }
 
 fn backends(route: &Value) -> Vec<(Name, Port)> {
-    if meta::kind(route) != INGRESS.kind {
+    if meta::kind(route) != INGRESS.kind() {
         return gateways::backends(route);
     }
 

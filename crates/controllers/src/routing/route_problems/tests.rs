@@ -141,7 +141,7 @@ fn issuers() {
         let settings = json!({ "data": { "accept-terms": "true" } });
         working().with(&INGRESS, "a", "web", object).with(&CONFIG_MAP, "kube-system", "mesh-acme", settings)
     };
-    let with_crds = |annotations: &[&str]| annotated(annotations).with_custom_kinds(&[certificate]);
+    let with_crds = |annotations: &[&str]| annotated(annotations).with_custom_kinds(std::slice::from_ref(&certificate));
     let issuer = "cert-manager.io/issuer";
     let acme = "kubernetes.io/tls-acme";
 
@@ -151,7 +151,7 @@ fn issuers() {
     check(with_crds(&[issuer, acme]), "annotation cert-manager.io/issuer needs cert-manager");
 
     let request = json!({ "spec": { "secretName": "tls" } });
-    check(with_crds(&[]).with(certificate, "a", "web", request), "the Certificate for Secret tls needs");
+    check(with_crds(&[]).with(&certificate, "a", "web", request), "the Certificate for Secret tls needs");
 
     let mut written = secret("*.home.test", 2040);
     written["metadata"]["annotations"]["cert-manager.io/certificate-name"] = "web".into();

@@ -44,13 +44,13 @@ fn world(spec: Value) -> World {
 fn applied(mut world: World) -> World {
     for (index, action) in world.plan(&CONTROLLER, &key()).actions.into_iter().enumerate() {
         world = match action {
-            Action::Create { kind, namespace, object } => world.with(kind, &namespace, &format!("s-{index}"), object),
+            Action::Create { kind, namespace, object } => world.with(&kind, &namespace, &format!("s-{index}"), object),
             Action::Update { kind, object, .. } => {
                 let namespace = meta::namespace(&object).to_owned();
                 let name = meta::name(&object).to_owned();
-                world.with(kind, &namespace, &name, object)
+                world.with(&kind, &namespace, &name, object)
             }
-            Action::Delete { target, .. } => world.without(target.kind, &target.namespace, &target.name),
+            Action::Delete { target, .. } => world.without(&target.kind, &target.namespace, &target.name),
             _ => world,
         };
     }

@@ -42,7 +42,7 @@ fn listeners(gateway: &Value) -> impl Iterator<Item = &Value> {
 /// Returns the administrators' Gateways on the nodes' addresses. One tenant's Gateway must not displace another tenant's
 /// Service.
 fn shared_gateways(view: &dyn View) -> Vec<Object> {
-    let kind = view.catalog().stored().find(|kind| kind.group == GROUP && kind.plural == "gateways");
+    let kind = view.catalog().stored().find(|kind| kind.group() == GROUP && kind.plural() == "gateways");
     let is_shared = |gateway: &Object| {
         let class = GatewayView(view).get("gatewayclasses", &class_of(gateway));
         !is_restricted(gateway) && class.is_some_and(|class| shares_node_addresses(&class))

@@ -30,7 +30,7 @@ pub(super) fn takes_classless_services(view: &dyn View) -> bool {
 
 /// Returns whether a change of a Deployment or a webhook configuration can affect [`takes_classless_services`].
 pub(super) fn is_affected_by(change: &dyn Change) -> bool {
-    if std::ptr::eq(change.kind(), &VALIDATING) {
+    if change.kind().is(&VALIDATING) {
         return change.name() == WEBHOOKS;
     }
 

@@ -76,8 +76,8 @@ pub(super) fn unbind(volume: &PersistentVolume) -> Option<Action> {
 }
 
 /// Returns an update if the object changed.
-pub(super) fn changed(kind: &'static api::kinds::Kind, old: &Value, new: Value) -> Option<Action> {
-    (*old != new).then_some(Action::Update { kind, part: "", object: new })
+pub(super) fn changed(kind: &api::kinds::Kind, old: &Value, new: Value) -> Option<Action> {
+    (*old != new).then_some(Action::Update { kind: kind.clone(), part: "", object: new })
 }
 
 /// Sets or removes an annotation.

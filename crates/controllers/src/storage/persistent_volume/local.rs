@@ -147,7 +147,7 @@ fn failed(claim: &PersistentVolumeClaim, class: &StorageClass, why: &str) -> Act
 fn create(claim: &PersistentVolumeClaim, class: &StorageClass, node: &Node) -> Vec<Action> {
     let object = volume(claim, class, node);
     let message = format!("Successfully provisioned volume {}", meta::name(&object));
-    let create = Action::Create { kind: &PERSISTENT_VOLUME, namespace: String::new(), object };
+    let create = Action::Create { kind: PERSISTENT_VOLUME.clone(), namespace: String::new(), object };
 
     let mut actions = vec![create.then(normal(claim, "ProvisioningSucceeded", message))];
     actions.extend(one_node_warning(claim, node));

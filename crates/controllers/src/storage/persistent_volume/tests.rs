@@ -145,15 +145,12 @@ fn binds_new_volumes_to_oldest_claims() {
 
 #[test]
 fn changes_enqueue_affected_keys() {
-    let check = |kind: &'static api::kinds::Kind,
-                 name: &str,
-                 old: Option<Value>,
-                 new: Option<Value>,
-                 expect: &[(&str, &str)]| {
-        let namespace = if std::ptr::eq(kind, &PERSISTENT_VOLUME_CLAIM) { "n" } else { "" };
-        let keys = World::keys(&CONTROLLER, kind, namespace, name, old, new);
-        assert_eq!(keys, expect.iter().map(|(of, name)| Key::new(*of, *name)).collect::<Vec<_>>());
-    };
+    let check =
+        |kind: &api::kinds::Kind, name: &str, old: Option<Value>, new: Option<Value>, expect: &[(&str, &str)]| {
+            let namespace = if kind.is(&PERSISTENT_VOLUME_CLAIM) { "n" } else { "" };
+            let keys = World::keys(&CONTROLLER, kind, namespace, name, old, new);
+            assert_eq!(keys, expect.iter().map(|(of, name)| Key::new(*of, *name)).collect::<Vec<_>>());
+        };
     let free = || volume("1Gi", json!({}));
     check(&PERSISTENT_VOLUME, "v", None, Some(free()), &[("", "v"), ("", "volume/v"), ("", "class/")]);
     let was = Some(taken("u-c", json!({})));

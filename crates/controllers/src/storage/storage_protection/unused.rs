@@ -60,7 +60,10 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let condition = json!({ "type": CONDITION, "status": status, "reason": reason, "message": message });
     let mut object = claim.to_value();
     condition::set_in(&mut object, condition, now);
-    Plan { actions: vec![Action::Update { kind: &PERSISTENT_VOLUME_CLAIM, part: "status", object }], wake_at: None }
+    Plan {
+        actions: vec![Action::Update { kind: PERSISTENT_VOLUME_CLAIM.clone(), part: "status", object }],
+        wake_at: None,
+    }
 }
 
 /// Returns whether a pod needs the claim. Unlike for deletion, an unscheduled pod counts and a finished one does not.

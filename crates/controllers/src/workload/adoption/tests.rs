@@ -25,8 +25,8 @@ struct Workload {
 }
 
 impl Workload {
-    fn settled(kind: &'static Kind) -> Self {
-        let controller = match kind.kind {
+    fn settled(kind: &Kind) -> Self {
+        let controller = match kind.kind() {
             "DaemonSet" => &daemon_set::CONTROLLER,
             "Deployment" => &deployment::CONTROLLER,
             "Job" => &job::CONTROLLER,
@@ -36,7 +36,7 @@ impl Workload {
         };
 
         let labels = json!({ "app": "x" });
-        let selector = if kind.group.is_empty() { labels.clone() } else { json!({ "matchLabels": labels }) };
+        let selector = if kind.group().is_empty() { labels.clone() } else { json!({ "matchLabels": labels }) };
         let template = json!({
             "metadata": { "labels": labels },
             "spec": {
@@ -72,19 +72,19 @@ impl Workload {
         panic!("{} did not converge: {changes:?}", self.controller.name);
     }
 
-    fn first(&self, kind: &'static Kind) -> Value {
+    fn first(&self, kind: &Kind) -> Value {
         Value::clone(&self.world.list(kind, "n").next().unwrap())
     }
 
     /// Merges a patch into the first object of a kind, and returns its name.
-    fn patch(&mut self, kind: &'static Kind, patch: &Value) -> String {
+    fn patch(&mut self, kind: &Kind, patch: &Value) -> String {
         let name = meta::name(&self.first(kind)).to_owned();
         self.world.change(kind, "n", &name, |object| api::patch::merge(object, patch.to_string().as_bytes()).unwrap());
         name
     }
 
     /// Runs each key that a resync of the object enqueues once, and returns whether the object then has a controller.
-    fn resync(&mut self, kind: &'static Kind, name: &str) -> bool {
+    fn resync(&mut self, kind: &Kind, name: &str) -> bool {
         let object = Value::clone(&self.world.object(kind, "n", name));
         for key in self.world.enqueued(self.controller, kind, "n", name, None, Some(object)) {
             self.world.step(self.controller, &key);
@@ -108,10 +108,10 @@ const PAIRS: [(&Kind, &Kind); 8] = [
 #[test]
 fn owner_adopts_an_orphan_instead_of_replacing_it() {
     for (owner, dependent) in PAIRS {
-        for references in [Value::Null, json!([{ "kind": owner.kind, "name": "web", "uid": "u-web" }])] {
+        for references in [Value::Null, json!([{ "kind": owner.kind(), "name": "web", "uid": "u-web" }])] {
             let mut workload = Workload::settled(owner);
             let name = workload.patch(dependent, &json!({ "metadata": { "ownerReferences": references } }));
-            let case = format!("{} of {}", dependent.kind, owner.kind);
+            let case = format!("{} of {}", dependent.kind(), owner.kind());
 
             // The owner's key can run before the orphan's.
             assert_eq!(workload.settle(), [""; 0], "{case}");
@@ -152,7 +152,7 @@ fn ignores_a_copy_in_another_namespace() {
         let copy = workload.first(dependent);
         workload.world = workload.world.with(dependent, "other", "web-7", copy);
 
-        assert_eq!(workload.world.planned(workload.controller, &Key::new("n", "web")), [""; 0], "{}", owner.kind);
+        assert_eq!(workload.world.planned(workload.controller, &Key::new("n", "web")), [""; 0], "{}", owner.kind());
     }
 }
 
@@ -209,7 +209,7 @@ fn revision_of_another_release_restarts_pods_only_if_its_template_differs() {
 
             let changes = workload.settle();
             let has_restarted = changes.iter().any(|change| change.starts_with("delete pods"));
-            assert_eq!(has_restarted, restarts, "{} {image} {has_own_revision}: {changes:?}", owner.kind);
+            assert_eq!(has_restarted, restarts, "{} {image} {has_own_revision}: {changes:?}", owner.kind());
         }
     }
 }

@@ -45,7 +45,7 @@ impl Cluster {
         let old = Value::clone(&self.set());
         self.world.change(&DAEMON_SET, "n", "agent", |set| {
             set["spec"]["template"]["spec"]["containers"][0]["image"] = image.into();
-            (DAEMON_SET.hooks.prepare_update)(set, &old);
+            (DAEMON_SET.hooks().prepare_update)(set, &old);
         });
         self
     }

@@ -113,7 +113,7 @@ impl Set {
         let mut object = self.manifest.clone();
         object["metadata"]["annotations"] = json!(self.annotations);
         object["spec"]["replicas"] = self.size.into();
-        Action::Create { kind: &REPLICA_SET, namespace: deployment.namespace().to_owned(), object }
+        Action::Create { kind: REPLICA_SET.clone(), namespace: deployment.namespace().to_owned(), object }
     }
 }
 

@@ -176,6 +176,6 @@ impl Rollout<'_> {
         if let Some(revision) = &self.revision {
             object["metadata"]["annotations"][REVISION] = revision.as_str().into();
         }
-        Some(Action::Update { kind: &DEPLOYMENT, part: "status", object })
+        Some(Action::Update { kind: DEPLOYMENT.clone(), part: "status", object })
     }
 }

@@ -52,7 +52,7 @@ impl Cluster {
         let old = Value::clone(&self.deployment());
         self.world.change(&DEPLOYMENT, "n", "web", |object| {
             change(object);
-            (DEPLOYMENT.hooks.prepare_update)(object, &old);
+            (DEPLOYMENT.hooks().prepare_update)(object, &old);
         });
     }
 

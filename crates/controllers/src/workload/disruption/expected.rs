@@ -89,8 +89,8 @@ fn scale_of(view: &dyn View, pod: &Pod, owner: &OwnerReference) -> Result<Scale,
     let controller = controller.filter(|object| meta::uid(object) == owner.uid()).ok_or_else(missing)?;
 
     // During a rollout, the ReplicaSets add up to more than the Deployment's replicas, and would inflate the count.
-    if std::ptr::eq(kind, &REPLICA_SET)
-        && let Some(parent) = controller_of(&controller).filter(|parent| parent.kind() == DEPLOYMENT.kind)
+    if kind.is(&REPLICA_SET)
+        && let Some(parent) = controller_of(&controller).filter(|parent| parent.kind() == DEPLOYMENT.kind())
         && let Some(deployment) = view.deployments().get(pod.namespace(), parent.name())
         && deployment.uid() == parent.uid()
     {
@@ -98,8 +98,8 @@ fn scale_of(view: &dyn View, pod: &Pod, owner: &OwnerReference) -> Result<Scale,
     }
 
     // Reconcilers cannot call a conversion webhook, so such an object is read in the version in which it is stored.
-    let converts = kind.hooks.custom.is_some_and(|custom| custom.converts);
-    let stored = served_kind(view, meta::api_version(&controller), kind.kind).unwrap_or(kind.stored());
+    let converts = kind.custom().is_some_and(|custom| custom.converts);
+    let stored = served_kind(view, meta::api_version(&controller), kind.kind()).unwrap_or(kind.stored());
     let version = if converts && stored.subresource("scale").is_some() { stored } else { kind };
 
     match desired_replicas(version, &controller) {
@@ -109,7 +109,7 @@ fn scale_of(view: &dyn View, pod: &Pod, owner: &OwnerReference) -> Result<Scale,
 }
 
 /// Looks up a kind. An old reference to a built-in workload may name a version that is no longer served.
-fn served_kind(view: &dyn View, api_version: &str, kind: &str) -> Option<&'static Kind> {
+fn served_kind<'a>(view: &'a dyn View, api_version: &str, kind: &str) -> Option<&'a Kind> {
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
     match (group, kind) {
         ("apps" | "extensions", "ReplicaSet") => Some(&REPLICA_SET),
@@ -120,7 +120,7 @@ fn served_kind(view: &dyn View, api_version: &str, kind: &str) -> Option<&'stati
 
 /// Returns the `spec.replicas` of a stored object's `scale` subresource, or `None` if the object lacks that field.
 pub(super) fn desired_replicas(kind: &Kind, object: &Value) -> Option<i64> {
-    let Some(custom) = kind.hooks.custom else { return object["spec"]["replicas"].as_i64() };
+    let Some(custom) = kind.custom() else { return object["spec"]["replicas"].as_i64() };
 
     // The CRD may have gained a default since the object was stored.
     let mut served = object.clone();

@@ -152,7 +152,7 @@ fn relevant_changes_enqueue_budgets() {
 }
 
 /// Returns the versions of a custom kind. The stored `v1` scales by `.spec.instances`, and `v2` by `.spec.size.nodes`.
-fn herd_versions(conversion: &str) -> Vec<&'static Kind> {
+fn herd_versions(conversion: &str) -> Vec<Kind> {
     let version = |name: &str, path: &str| {
         json!({
             "name": name, "served": true, "storage": name == "v1",
@@ -185,7 +185,7 @@ fn reads_the_scale_of_a_custom_controller() {
         member["metadata"]["ownerReferences"][0]["apiVersion"] = format!("example.com/{version}").into();
         let world = world(json!({ "maxUnavailable": 1 }), json!({}))
             .with_custom_kinds(&kinds)
-            .with(kinds[0], "n", "s", json!({ "spec": spec }))
+            .with(&kinds[0], "n", "s", json!({ "spec": spec }))
             .with(&POD, "n", "p", member);
 
         match expected {
@@ -197,7 +197,7 @@ fn reads_the_scale_of_a_custom_controller() {
 
 #[test]
 fn scaling_a_custom_controller_enqueues_budgets() {
-    let kind = herd_versions("None")[0];
+    let kind = &herd_versions("None")[0];
     let world = world(json!({}), json!({}));
     let herd = |instances: i64| Some(json!({ "spec": { "instances": instances } }));
 

@@ -41,7 +41,7 @@ fn settle(world: &mut World) -> Vec<String> {
         let before = job(world);
         let mut step_actions = world.step(&CONTROLLER, &key());
         let mut errors = api::field::Errors::new();
-        (JOB.hooks.validate_subresource.expect("Jobs have subresource validation"))(
+        (JOB.hooks().validate_subresource.expect("Jobs have subresource validation"))(
             "status",
             &job(world),
             &before,

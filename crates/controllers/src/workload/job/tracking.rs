@@ -137,7 +137,7 @@ pub(super) fn status_actions(state: &JobState<'_>, outcome: Option<&Verdict>, su
         return Vec::new();
     }
 
-    let write = Action::Update { kind: &JOB, part: "status", object: job };
+    let write = Action::Update { kind: JOB.clone(), part: "status", object: job };
     let mut events = events.into_iter().map(|event| event.record(state.job, NAME));
     let first = match events.next() {
         Some(first) => write.then(first),

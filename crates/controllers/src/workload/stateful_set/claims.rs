@@ -103,7 +103,7 @@ impl Set<'_> {
 
         let message = format!("create Claim {name} Pod {pod} in StatefulSet {set} success");
         let create = Action::Create {
-            kind: &PERSISTENT_VOLUME_CLAIM,
+            kind: PERSISTENT_VOLUME_CLAIM.clone(),
             namespace: self.set.namespace().to_owned(),
             object: from_template(self.set, template, name),
         };
@@ -160,7 +160,7 @@ impl Set<'_> {
         let mut object = claim.to_value();
         meta::set(&mut object, "ownerReferences", (!references.is_empty()).then(|| references.into()));
 
-        let update = Action::Update { kind: &PERSISTENT_VOLUME_CLAIM, part: "", object };
+        let update = Action::Update { kind: PERSISTENT_VOLUME_CLAIM.clone(), part: "", object };
         if has_conflict { vec![self.conflict_event(claim), update] } else { vec![update] }
     }
 
@@ -206,7 +206,7 @@ fn deletes_with_set(set: &StatefulSet) -> bool {
 /// Returns whether an action writes a claim. Such writes trigger no watch, so the key must be requeued.
 pub(super) fn writes_claim(action: &Action) -> bool {
     match action {
-        Action::Create { kind, .. } | Action::Update { kind, .. } => std::ptr::eq(*kind, &PERSISTENT_VOLUME_CLAIM),
+        Action::Create { kind, .. } | Action::Update { kind, .. } => kind.is(&PERSISTENT_VOLUME_CLAIM),
         Action::Then(first, _) => writes_claim(first),
         _ => false,
     }

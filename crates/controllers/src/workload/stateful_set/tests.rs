@@ -49,7 +49,7 @@ impl Cluster {
         let old = Value::clone(&self.set());
         self.world.change(&STATEFUL_SET, "n", "web", |object| {
             change(object);
-            (STATEFUL_SET.hooks.prepare_update)(object, &old);
+            (STATEFUL_SET.hooks().prepare_update)(object, &old);
         });
         self
     }
@@ -470,7 +470,7 @@ fn terminating_set_leaves_pods_alone() {
 fn owned_object_changes_enqueue_set() {
     let owner =
         json!([{ "kind": "StatefulSet", "apiVersion": "apps/v1", "name": "web", "uid": "u", "controller": true }]);
-    let check = |kind: &'static Kind, object: Value, expect: &[&str]| {
+    let check = |kind: &Kind, object: Value, expect: &[&str]| {
         let keys = World::keys(&CONTROLLER, kind, "n", "web-0", None, Some(object));
         assert_eq!(keys.iter().map(|key| key.name.as_str()).collect::<Vec<_>>(), expect);
     };

@@ -286,7 +286,7 @@ impl World {
         self.writes += 1;
 
         let mut errors = Errors::new();
-        POD.hooks.validate_subresource.unwrap()("status", object, &old, &mut errors);
+        POD.hooks().validate_subresource.unwrap()("status", object, &old, &mut errors);
         assert!(errors.is_empty(), "{errors:?}: {status:#}");
     }
 

@@ -74,23 +74,23 @@ async fn apply(server: &ApiServer, object: &mut Value) -> Vec<Finding> {
         return vec![import_core::unknown_kind(object)];
     };
     let namespace = namespace.to_owned();
-    meta::set(object, "namespace", kind.namespaced.then(|| namespace.as_str().into()));
+    meta::set(object, "namespace", kind.namespaced().then(|| namespace.as_str().into()));
 
     let client = manifests::client(server);
-    if kind.namespaced && client.get(&NAMESPACE, "", &namespace).await.is_err() {
+    if kind.namespaced() && client.get(&NAMESPACE, "", &namespace).await.is_err() {
         // If the name is invalid, the next request says so.
         let _ = client.create(&NAMESPACE, "", &json!({ "metadata": { "name": namespace } })).await;
     }
 
     // These Secrets would make the server call the webhooks that they name.
-    let is_setting = kind.kind == "Secret" && namespace == "kube-system" && meta::name(object).starts_with("mesh-");
-    let is_dry_run = is_setting || !STORED.contains(&kind.kind);
+    let is_setting = kind.kind() == "Secret" && namespace == "kube-system" && meta::name(object).starts_with("mesh-");
+    let is_dry_run = is_setting || !STORED.contains(&kind.kind());
 
     let finding = |severity, message| Finding { severity, object: ObjectId::of(object), message };
-    let mut warnings = match client.apply(kind, &namespace, &applicable(object), is_dry_run).await {
+    let mut warnings = match client.apply(&kind, &namespace, &applicable(object), is_dry_run).await {
         Ok(warnings) => warnings,
         // The namespace's own manifest, or a controller, supplies it.
-        Err(error) if kind.kind == "Pod" && error.to_string().contains("serviceaccount \"") => Vec::new(),
+        Err(error) if kind.kind() == "Pod" && error.to_string().contains("serviceaccount \"") => Vec::new(),
         // A decoding error does not quote the value, which may be a variable in place of a number or a quantity.
         Err(error) if error.to_string().contains("typed patch object") && object.to_string().contains(":\"${") => {
             return vec![finding(Severity::Warning, format!("{HAS_VARIABLES}: {error}"))];
@@ -98,7 +98,7 @@ async fn apply(server: &ApiServer, object: &mut Value) -> Vec<Finding> {
         Err(error) => return vec![finding(Severity::Failure, error.to_string())],
     };
 
-    if kind.kind == "CustomResourceDefinition" && !becomes_served(server, object).await {
+    if kind.kind() == "CustomResourceDefinition" && !becomes_served(server, object).await {
         return vec![finding(Severity::Failure, "its names conflict with those of another CRD".to_owned())];
     }
 

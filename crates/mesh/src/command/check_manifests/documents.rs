@@ -88,7 +88,7 @@ fn is_manifest(document: &Value) -> bool {
     if document.get("metadata").is_some() {
         return !api_version.is_empty() || !kind.is_empty();
     }
-    !api_version.is_empty() && Catalog::built_in().kinds().any(|known| known.kind == kind)
+    !api_version.is_empty() && Catalog::built_in().kinds().any(|known| known.kind() == kind)
 }
 
 #[cfg(test)]

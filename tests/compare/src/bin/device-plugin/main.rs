@@ -28,6 +28,7 @@ const DIR: &str = "/var/lib/kubelet/device-plugins";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[tokio::main(flavor = "current_thread")]
+#[expect(clippy::disallowed_methods, reason = "once, at the start")]
 async fn main() -> Result<()> {
     let name: &'static str = std::env::args().nth(1).context("the name is missing")?.leak();
     let watched = Path::new(DIR).join(std::env::args().nth(2).context("the socket is missing")?);

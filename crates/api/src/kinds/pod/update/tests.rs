@@ -229,7 +229,7 @@ fn resize_changes_only_cpu_and_memory() {
         let mut new = old.clone();
         *new.pointer_mut(pointer).expect("a field") = value.clone();
         new["spec"].as_object_mut().expect("a spec").retain(|_, field| !field.is_null());
-        POD.subresource("resize").expect("a subresource").prepare_update(&mut new, &old);
+        POD.prepare_subresource_update(POD.subresource("resize").expect("a subresource"), &mut new, &old);
         assert_eq!(errors("resize", &new, &old), expect, "{pointer}");
         assert!(!expect.is_empty() || new.pointer(pointer) == Some(&value), "{pointer} is not reset");
     };
@@ -277,7 +277,7 @@ fn pod_level_requests_bound_only_their_resources() {
     let pod = pod(&json!({ "spec": { "resources": { "requests": { "cpu": "1" } }, "containers": containers } }));
 
     let mut errors = Errors::new();
-    (POD.hooks.validate)(&pod, &mut errors);
+    (POD.hooks().validate)(&pod, &mut errors);
     assert!(errors.is_empty(), "{errors:?}");
 }
 
@@ -293,12 +293,12 @@ fn subresources_change_only_their_fields() {
     let mut new = pod(
         &json!({ "spec": { "hostname": "h", "ephemeralContainers": [{ "name": "e", "image": "i" }] }, "status": { "phase": "Failed" } }),
     );
-    POD.subresource("ephemeralcontainers").expect("a subresource").prepare_update(&mut new, &old);
+    POD.prepare_subresource_update(POD.subresource("ephemeralcontainers").expect("a subresource"), &mut new, &old);
     assert_eq!((&new["spec"]["hostname"], &new["status"]["phase"]), (&Value::Null, &json!("Running")));
     assert_eq!(new["spec"]["ephemeralContainers"][0]["name"], "e");
 
     let mut new = pod(&json!({ "spec": { "nodeName": "n" }, "status": { "phase": "Failed", "qosClass": null } }));
-    POD.subresource("status").expect("a subresource").prepare_update(&mut new, &old);
+    POD.prepare_subresource_update(POD.subresource("status").expect("a subresource"), &mut new, &old);
     assert_eq!(new["spec"], old["spec"]);
     assert_eq!(new["status"], json!({ "phase": "Failed", "qosClass": "BestEffort" }));
 }

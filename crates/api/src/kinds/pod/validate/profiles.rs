@@ -128,7 +128,7 @@ mod tests {
             let mut of_new_pod = Errors::new();
             super::super::new(&pod, &mut of_new_pod);
             let mut of_template = Errors::new();
-            (DEPLOYMENT.hooks.validate_ratcheted)(&json!({ "spec": { "template": pod } }), &mut of_template);
+            (DEPLOYMENT.hooks().validate_ratcheted)(&json!({ "spec": { "template": pod } }), &mut of_template);
 
             for errors in [of_new_pod, of_template] {
                 assert_eq!(errors.0.len(), usize::from(expected.is_some()), "{pod}: {errors:?}");

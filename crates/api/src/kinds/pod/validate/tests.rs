@@ -18,7 +18,7 @@ fn check(change: Value, expect: &[&str]) {
     let pod = defaulted(pod);
 
     let mut errors = Errors::new();
-    (kind.hooks.validate)(&pod, &mut errors);
+    (kind.hooks().validate)(&pod, &mut errors);
     let got: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
     assert_eq!(got, expect, "{change}");
 }

@@ -34,7 +34,7 @@ impl Claimant {
             return None;
         }
 
-        match (target.kind.group, target.kind.plural) {
+        match (target.kind.group(), target.kind.plural()) {
             ("", "services") => Some(Self::Service),
             ("networking.k8s.io", "ingresses") => Some(Self::Ingress),
             (GATEWAY_GROUP, "gateways") => Some(Self::Gateway),

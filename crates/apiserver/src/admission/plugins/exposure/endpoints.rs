@@ -16,9 +16,9 @@ use crate::status::ApiError;
 
 /// Validates a new or changed Endpoints or EndpointSlice. Existing targets may stay.
 pub(crate) fn check(cx: &Context<'_>, new: &Value, old: Option<&Value>) -> Result<(), ApiError> {
-    let kind = cx.request.target.kind;
+    let kind = &cx.request.target.kind;
     let namespace = meta::namespace(new);
-    if may_write(cx, kind.group, kind.plural, "") || may_redirect_traffic(cx, namespace) {
+    if may_write(cx, kind.group(), kind.plural(), "") || may_redirect_traffic(cx, namespace) {
         return Ok(());
     }
 

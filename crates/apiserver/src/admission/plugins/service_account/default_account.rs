@@ -26,7 +26,7 @@ const DEFAULT: &str = "default";
 
 /// Waits up to 1.5 s for the namespace's default ServiceAccount to exist, if the pod uses it.
 pub async fn await_default(shared: &Arc<ServerState>, kind: &Kind, pod: &Value) {
-    if kind.kind != POD.kind || !["", DEFAULT].contains(&Pod::of(pod).spec().service_account_name()) {
+    if kind.kind() != POD.kind() || !["", DEFAULT].contains(&Pod::of(pod).spec().service_account_name()) {
         return;
     }
 

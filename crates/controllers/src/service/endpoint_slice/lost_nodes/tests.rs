@@ -144,17 +144,17 @@ impl Fleet {
                 Action::Event(_) => continue,
                 other => panic!("unexpected action: {other:?}"),
             };
-            self.write(target.kind, &target.namespace, &target.name, |world| world.apply(action));
+            self.write(&target.kind, &target.namespace, &target.name, |world| world.apply(action));
         }
         true
     }
 
     /// Changes an object, and enqueues the keys that the change affects.
-    fn write(&mut self, kind: &'static Kind, namespace: &str, name: &str, change: impl FnOnce(&mut World)) {
+    fn write(&mut self, kind: &Kind, namespace: &str, name: &str, change: impl FnOnce(&mut World)) {
         let old = Value::clone(&self.world.object(kind, namespace, name));
         change(&mut self.world);
         let new = Value::clone(&self.world.object(kind, namespace, name));
-        self.writes.push(kind.plural);
+        self.writes.push(kind.as_built_in().expect("no custom kinds").plural);
 
         for (index, controller) in CONTROLLERS.into_iter().enumerate() {
             for key in self.world.enqueued(controller, kind, namespace, name, Some(old.clone()), Some(new.clone())) {
@@ -165,7 +165,7 @@ impl Fleet {
 
     /// Returns the writes of pods and slices, with the length of each run of the same kind.
     fn write_runs(&self) -> Vec<(&'static str, usize)> {
-        let writes: Vec<&str> = self.writes.iter().copied().filter(|plural| *plural != NODE.plural).collect();
+        let writes: Vec<&str> = self.writes.iter().copied().filter(|plural| *plural != NODE.plural()).collect();
         writes.chunk_by(PartialEq::eq).map(|run| (run[0], run.len())).collect()
     }
 

@@ -16,10 +16,10 @@ fn world(year: u16, port: &str) -> World {
     });
 
     let world = pool()
-        .with_custom_kinds(&[classes, gateways])
-        .with(classes, "", "mesh", json!({ "spec": { "controllerName": GATEWAY_CONTROLLER } }))
-        .with(gateways, "web", "https", https)
-        .with(gateways, "n", "g", json!({ "spec": { "gatewayClassName": "mesh" } }));
+        .with_custom_kinds(&[classes.clone(), gateways.clone()])
+        .with(&classes, "", "mesh", json!({ "spec": { "controllerName": GATEWAY_CONTROLLER } }))
+        .with(&gateways, "web", "https", https)
+        .with(&gateways, "n", "g", json!({ "spec": { "gatewayClassName": "mesh" } }));
 
     let mut world = service(world, "gateway-g-u-g", port);
     world.change(&SERVICE, "n", "gateway-g-u-g", |service| {
