@@ -19,7 +19,7 @@ use monitoring_tsdb::{Block, Labels, Limits, Part as Hour, Run, SampleQuery, Ser
 use node_base::handles::{LocalNode, Members, MetricHistory, MetricStore, Store};
 use parking_lot::Mutex;
 use supervisor::Error;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 use tracing::{debug, warn};
 
 use super::objects::{ObjectRecorder, Objects};
@@ -29,8 +29,8 @@ use super::{Part, host};
 /// Sampling interval.
 const PERIOD: Duration = Duration::from_secs(30);
 
-/// Samples between deletions of expired data: half an hour.
-const TRIM_TICKS: u32 = 60;
+/// Time between deletions of expired data.
+const TRIM_PERIOD: Duration = Duration::from_secs(30 * 60);
 
 /// Maximum samples in one response. About what Prometheus loads for a query on a small machine.
 const VALUES_MAX: usize = 10_000_000;
@@ -73,13 +73,17 @@ pub async fn record_metrics(recorder: MetricsRecorder) {
     let stats = recorder.stats.clone();
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut count = 0_u32;
+    let mut next_trim = Instant::now();
     let mut has_warned = false;
 
     loop {
         ticks.tick().await;
-        let limits = count.is_multiple_of(TRIM_TICKS).then(|| limits(recorder.node_info.get().config.history));
-        count = count.wrapping_add(1);
+
+        // Ticks are not counted, because a suspended machine misses them.
+        let limits = (Instant::now() >= next_trim).then(|| limits(recorder.node_info.get().config.history));
+        if limits.is_some() {
+            next_trim = Instant::now() + TRIM_PERIOD;
+        }
 
         match collect(&recorder, &stats, &files, limits).await {
             Ok(()) => has_warned = false,
