@@ -105,6 +105,9 @@ impl Renewer {
         let new_bundle = bundles(&issued).next().context("the new kubeconfig has no CA")?;
         let trusted = authority_ids(new_bundle);
 
+        // After a long downtime the CA is due too, and the leader may renew it a moment later.
+        ensure!(outlasts(new_bundle, &new.certificate), "the cluster's CA has not been renewed yet");
+
         let mut renewed = text.clone();
         for old in due {
             if !trusted.contains(&old.certificate.authority_key_id) {
@@ -171,6 +174,13 @@ fn logins(config: &Value) -> Vec<Login> {
 fn bundles(config: &Value) -> impl Iterator<Item = &str> {
     let clusters = config["clusters"].as_array().into_iter().flatten();
     clusters.filter_map(|entry| entry["cluster"]["certificate-authority-data"].as_str())
+}
+
+/// Returns whether the bundle has a CA for the certificate that is valid for at least as long.
+fn outlasts(bundle: &str, certificate: &Certificate) -> bool {
+    certificates(bundle).iter().filter(|authority| key_id(authority) == certificate.authority_key_id).any(|authority| {
+        Certificate::read(authority).is_ok_and(|authority| authority.not_after >= certificate.not_after)
+    })
 }
 
 fn authority_ids(bundle: &str) -> BTreeSet<Vec<u8>> {

@@ -1,3 +1,5 @@
+//! Tests which kubeconfigs are renewed, and what stays in them.
+
 use std::cell::Cell;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -64,6 +66,20 @@ async fn an_old_or_expired_certificate_is_replaced_and_edits_stay() {
         assert_eq!(machine.renew().await, renewed);
         assert_eq!(machine.issued.get(), 1);
     }
+}
+
+#[tokio::test]
+async fn a_renewal_waits_for_a_ca_that_is_due_too() {
+    let mut machine = Machine::new();
+    let secrets = Secrets::create("c", SystemTime::now() - DAY * 3600).unwrap();
+    let old = kubeconfig(&secrets, &KubeconfigUser::administrator(), 400);
+    machine.write(&old);
+
+    let issue = async { Ok(kubeconfig(&secrets, &KubeconfigUser::administrator(), 0)) };
+    let error = machine.renewer.renew(clock::unix_seconds(), issue).await.unwrap_err();
+
+    assert_eq!(error.to_string(), "the cluster's CA has not been renewed yet");
+    assert_eq!(fs::read_to_string(&machine.renewer.path).unwrap(), old);
 }
 
 #[tokio::test]
