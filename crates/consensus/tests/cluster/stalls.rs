@@ -15,6 +15,7 @@ async fn a_follower_without_progress_is_reported_and_gets_a_new_connection() {
     // Unplugging ends the channels that are open.
     cluster.board.stuck.lock().insert(NodeId(3));
     cluster.board.unplug(NodeId(3));
+    // awaited: nothing. Time is simulated, and passes only once the channels' tasks have ended.
     sleep(Duration::from_millis(10)).await;
     cluster.board.plug(&cluster.nodes[2]);
     leader.add_learner(NodeId(4)).await.expect("two voters are a quorum");
@@ -25,6 +26,7 @@ async fn a_follower_without_progress_is_reported_and_gets_a_new_connection() {
         if follower().lag == 0 && was_reported {
             break;
         }
+        // awaited: the loop's condition. The report is brief, so each simulated millisecond is checked.
         sleep(Duration::from_millis(1)).await;
     }
 
