@@ -30,6 +30,12 @@ pub enum Error {
          instead"
     )]
     Unverified,
+    /// The client certificate is no longer valid.
+    #[error(
+        "the kubeconfig's client certificate expired on {}: `mesh kubeconfig` as root on a node prints a new one",
+        .0.strftime("%Y-%m-%d")
+    )]
+    Expired(jiff::Timestamp),
     /// The request got no response.
     #[error("cannot connect to {authority}: {cause}")]
     Unreachable {

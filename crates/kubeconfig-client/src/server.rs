@@ -163,6 +163,11 @@ impl Server {
         response: Result<Response<Body>, http_client::Error>,
     ) -> Result<Response<Body>, Error> {
         let authority = self.uri.authority().map(ToString::to_string).unwrap_or_default();
+        // The server's TLS alert says neither whose certificate has expired nor when.
+        if let Some(expired_at) = response.as_ref().err().and_then(|_| self.expired_at()) {
+            return Err(Error::Expired(expired_at));
+        }
+
         let response = match response {
             Ok(response) => response,
             Err(cause @ http_client::Error::Http(_)) => return Err(Error::Interrupted(cause)),

@@ -128,12 +128,12 @@ pub(super) async fn server(args: &ClusterArgs) -> Result<Server> {
         let server = Server::of(&kubeconfig_client::read(&files)?, api.context.as_deref())?;
         let Some(expired_at) = server.expired_at() else { return Ok(server) };
 
-        let expired = format!("the kubeconfig's client certificate expired on {}", expired_at.strftime("%Y-%m-%d"));
-        let advice = format!("{expired}: `mesh kubeconfig` as root on a node prints a new one");
-        ensure!(!api.is_given(), advice);
+        let expired = kubeconfig_client::Error::Expired(expired_at).to_string();
+        ensure!(!api.is_given(), expired);
 
-        let issued = Target::local(args.at.data_dir()).api_server(CERTIFICATE_SECONDS).await.context(advice)?;
-        eprintln!("warning: {expired}; using the node on this machine instead");
+        let issued = Target::local(args.at.data_dir()).api_server(CERTIFICATE_SECONDS).await;
+        let issued = issued.with_context(|| expired.clone())?;
+        eprintln!("warning: {expired}\nUsing the node on this machine instead.");
         return Ok(issued);
     }
 

@@ -23,8 +23,12 @@ fn secrets() -> Secrets {
 }
 
 fn kubeconfig(secrets: &Secrets, holder: &KubeconfigUser, days_ago: u32) -> String {
+    kubeconfig_at(secrets, holder, SystemTime::now() - DAY * days_ago)
+}
+
+fn kubeconfig_at(secrets: &Secrets, holder: &KubeconfigUser, now: SystemTime) -> String {
     let cluster = KubeconfigCluster { name: "c".into(), server: "https://node:6443".into(), nodes: Vec::new() };
-    secrets.kubeconfig(&cluster, holder, SystemTime::now() - DAY * days_ago).unwrap()
+    secrets.kubeconfig(&cluster, holder, now).unwrap()
 }
 
 impl Machine {
@@ -71,12 +75,14 @@ async fn an_old_or_expired_certificate_is_replaced_and_edits_stay() {
 #[tokio::test]
 async fn a_renewal_waits_for_a_ca_that_is_due_too() {
     let mut machine = Machine::new();
-    let secrets = Secrets::create("c", SystemTime::now() - DAY * 3600).unwrap();
-    let old = kubeconfig(&secrets, &KubeconfigUser::administrator(), 400);
+    let administrator = KubeconfigUser::administrator();
+    let old = kubeconfig(&machine.secrets, &administrator, 0);
     machine.write(&old);
 
-    let issue = async { Ok(kubeconfig(&secrets, &KubeconfigUser::administrator(), 0)) };
-    let error = machine.renewer.renew(clock::unix_seconds(), issue).await.unwrap_err();
+    let downtime = DAY * 3600;
+    let issue = async { Ok(kubeconfig_at(&machine.secrets, &administrator, SystemTime::now() + downtime)) };
+    let now = clock::unix_seconds() + downtime.as_secs().cast_signed();
+    let error = machine.renewer.renew(now, issue).await.unwrap_err();
 
     assert_eq!(error.to_string(), "the cluster's CA has not been renewed yet");
     assert_eq!(fs::read_to_string(&machine.renewer.path).unwrap(), old);
@@ -115,4 +121,17 @@ async fn a_file_that_others_may_read_gets_no_new_credential() {
     fs::rename(&path, path.with_extension("target")).unwrap();
     symlink(path.with_extension("target"), &path).unwrap();
     assert_eq!(machine.renew().await, text);
+}
+
+#[tokio::test]
+async fn a_failed_request_names_the_expired_certificate() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let text = kubeconfig(&secrets(), &KubeconfigUser::administrator(), 400);
+    let text = text.replace("node:6443", &listener.local_addr().unwrap().to_string());
+    let server = kubeconfig_client::Server::of(&kubeconfig_client::parse(&text).unwrap(), None).unwrap();
+
+    tokio::spawn(async move { while listener.accept().await.is_ok() {} });
+    let error = server.without_proxy().get("/version").await.err().unwrap();
+
+    assert!(matches!(error, kubeconfig_client::Error::Expired(_)), "{error}");
 }
