@@ -53,6 +53,8 @@ pub(crate) struct Lab {
     pub(crate) quiet_time: Duration,
     /// The cached results of the idle four-node cluster.
     pub(crate) quiet_home: Option<HomeResults>,
+    /// Number of Jobs in each round of the ageing benchmarks.
+    pub(crate) round_jobs: u32,
     /// Number of pods in the lifecycle benchmarks.
     pub(crate) pods: u32,
     /// Number of their runs.
@@ -95,6 +97,7 @@ impl Lab {
             election_minutes,
             quiet_time: Duration::from_secs(60) * workload.quiet_minutes,
             quiet_home: None,
+            round_jobs: workload.round_jobs,
             pods: workload.pods / 5 * 5,
             life_runs: workload.life_runs,
             workers,

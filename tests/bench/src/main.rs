@@ -4,7 +4,8 @@
 //! operation to rates when comparing runs, because rates drop when the machine is shared. `--report` runs the
 //! published benchmarks with their peers, and writes the results into the documentation.
 
-mod churn;
+mod ageing;
+mod client;
 mod concurrency;
 mod costs;
 mod death;
@@ -30,6 +31,7 @@ mod times;
 mod traffic;
 mod upstream;
 mod volumes;
+mod wear;
 mod whole_node;
 mod wireguard;
 

@@ -75,9 +75,12 @@ pub(crate) struct Workload {
     /// Duration of `nat-elections`, in minutes
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) election_minutes: u32,
-    /// Duration of each `quiet-` measurement, in minutes. The default covers a report of every node's status
+    /// Duration of each `quiet-` and `wear-` measurement, in minutes. The default covers a report of every node's status
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) quiet_minutes: u32,
+    /// Number of Jobs in each of the 26 rounds of the `ageing-` benchmarks
+    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) round_jobs: u32,
     /// Number of workers in the `fleet-` benchmarks. Each uses about 8 MiB of disk and of memory
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(3..=16_000))]
     pub(crate) workers: u32,

@@ -13,7 +13,7 @@ use crate::workspace_root;
 
 /// The name prefixes of the benchmarks that do not use the load generator.
 const WITHOUT_LOAD: &[&str] =
-    &["churn", "nat-", "volume-", "quiet-", "dead-machine", "ingress-", "dns-", "overlay-", "node-"];
+    &["ageing-", "wear-", "nat-", "volume-", "quiet-", "dead-machine", "ingress-", "dns-", "overlay-", "node-"];
 
 /// Gives the dependencies the features that they have in `cargo xtask test`. Cargo adds those of the dev-dependencies
 /// only if it builds a test or an example.

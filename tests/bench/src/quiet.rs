@@ -11,8 +11,8 @@ use cluster::Sandbox;
 use serde_json::Value;
 use testkit::host::packages;
 
-pub(crate) use self::disk::NEEDED;
 use self::disk::{DiskMeter, DiskUsage};
+pub(crate) use self::disk::{NEEDED, bytes_written};
 use self::traffic::TrafficMeter;
 use crate::lab::Lab;
 use crate::row::Measurement;
@@ -27,9 +27,9 @@ const SEVEN_SITES: &str = "public,home,home,home,home,home,home";
 const WORKER: usize = 8;
 
 /// Time for paths to be found, and for the kernel to write back the files of the start.
-const SETTLE: Duration = Duration::from_secs(90);
+pub(crate) const SETTLE: Duration = Duration::from_secs(90);
 
-const SECONDS_PER_DAY: f64 = 86_400.0;
+pub(crate) const SECONDS_PER_DAY: f64 = 86_400.0;
 
 /// The results of one run of [`HOME_AND_CLOUD`].
 #[derive(Clone, Debug)]
@@ -120,7 +120,7 @@ fn measure_home(lab: &Lab, sandbox: &Sandbox) -> Result<HomeResults> {
     })
 }
 
-fn idle(time: Duration) {
+pub(crate) fn idle(time: Duration) {
     // awaited: nothing; usage over time is the subject of these benchmarks
     sleep(time);
 }

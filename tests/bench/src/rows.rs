@@ -12,7 +12,7 @@ use crate::row::{Benchmark, Measurement, Outcome, Run};
 use crate::traffic::{self, NetworkPath};
 use crate::volumes::failover;
 use crate::whole_node::{self, Phase};
-use crate::{churn, concurrency, costs, death, idle, lifecycle, nat, pods, times, volumes};
+use crate::{ageing, concurrency, costs, death, idle, lifecycle, nat, pods, times, volumes, wear};
 
 /// Units of CPU time.
 const MICROSECONDS: &str = "us";
@@ -24,6 +24,7 @@ const TIME: [&str; 2] = ["ms", MILLISECONDS];
 const TRAFFIC: [&str; 2] = ["Gbit/s", "s/GB"];
 const OVERLAY: [&str; 2] = ["Mbit/s", "s/GB"];
 const MONTHLY: [&str; 2] = ["GB/month", ""];
+const DAILY: [&str; 2] = ["GB/day", ""];
 const LIFE: [&str; 2] = ["s", "ms/pod"];
 const FLEET: [&str; 2] = ["s", "ms/worker"];
 
@@ -72,10 +73,15 @@ const BENCHMARKS: &[Benchmark] = &[
     }),
     plain("rest-50", "idle node, 50 pods, all features", ["MiB", "ms/s"], |_| idle::run(50)),
     plain("rest-17", "idle node, 17 pods, all features", ["MiB", "ms/s"], |_| idle::run(17)),
-    plain("churn", "memory growth over 3,000 namespaces", ["MiB", "ms/cycle"], churn::run),
+    detailed("ageing-growth", "memory growth in a year of churn", ["MiB", "ms/s"], ageing::growth),
+    detailed("ageing-idle", "idle CPU time, aged / new", ["times", "ms/s"], ageing::idle),
+    plain("wear-idle", "disk writes with 20 idle pods", DAILY, wear::idle),
+    plain("wear-leases", "the same with five busy Leases", DAILY, wear::leases),
+    plain("wear-failover-small", "a quiet 400 MB file with failover", DAILY, |lab| wear::failover(lab, 400)),
+    plain("wear-failover-large", "a quiet 4 GB file with failover", DAILY, |lab| wear::failover(lab, 4000)),
     plain("quiet-home-line", "home line of four idle nodes", MONTHLY, |lab| Ok(quiet::home(lab)?.line)),
     plain("quiet-home-syncs", "syncs of the busiest of them", ["/day", ""], |lab| Ok(quiet::home(lab)?.syncs)),
-    plain("quiet-home-disk", "writes to the busiest disk", ["GB/day", ""], |lab| Ok(quiet::home(lab)?.written)),
+    plain("quiet-home-disk", "writes to the busiest disk", DAILY, |lab| Ok(quiet::home(lab)?.written)),
     plain("quiet-pair", "home line of two idle nodes", MONTHLY, quiet::pair),
     plain("quiet-worker", "idle worker among eight sites", MONTHLY, |lab| quiet::worker(lab, Line::Unmetered)),
     plain("quiet-metered", "the same on a metered line", MONTHLY, |lab| quiet::worker(lab, Line::Metered)),

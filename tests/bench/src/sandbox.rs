@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Program, Sandbox, eventually, mesh};
+use cluster::{BUSYBOX, Program, Sandbox, eventually, mesh};
 use testkit::host::kubectl;
 use testkit::system;
 
@@ -29,6 +29,11 @@ pub(crate) fn start(name: &str, flags: &str) -> Result<Sandbox> {
 /// Like [`start`], but the first `disks` nodes each have a loop device. Unlike `mesh dev up --disks`, this works with
 /// release 0.2.0.
 pub(crate) fn start_on_disks(name: &str, flags: &str, disks: usize) -> Result<Sandbox> {
+    start_with(mesh(), name, flags, disks)
+}
+
+/// Like [`start_on_disks`], but runs `mesh dev up` through another program.
+pub(crate) fn start_with(program: &Path, name: &str, flags: &str, disks: usize) -> Result<Sandbox> {
     ensure!(system::is_root(), "nodes with pods need network namespaces and containerd: run this as root");
     // The harness looks for kubectl where this installs it.
     provide_kubectl()?;
@@ -39,7 +44,7 @@ pub(crate) fn start_on_disks(name: &str, flags: &str, disks: usize) -> Result<Sa
         mount_disk(&sandbox, &node_name(number))?;
     }
 
-    sandbox.up(mesh(), flags)?;
+    sandbox.up(program, flags)?;
     Ok(sandbox)
 }
 
@@ -92,6 +97,11 @@ pub(crate) trait SandboxExt {
         self.apply(objects)?;
         self.run_kubectl(&["wait", "-A", "--for=condition=Available", "deployment", "--all", "--timeout=300s"])?;
         Ok(())
+    }
+
+    /// Starts pods that sleep, all on the first node.
+    fn deploy_sleepers(&self, pods: u32) -> Result<()> {
+        self.deploy(&include_str!("sleepers.yaml").replace("PODS", &pods.to_string()).replace("IMAGE", BUSYBOX))
     }
 
     /// Returns the network namespace of the only pod on a node. Waits for deleted pods to disappear.

@@ -32,6 +32,31 @@ pub(super) struct DiskUsage {
     pub(super) bytes: u64,
 }
 
+/// The number of a block device.
+struct Device {
+    major: u32,
+    minor: u32,
+}
+
+impl Device {
+    fn of(dir: &Path) -> Result<Self> {
+        let number =
+            output_of(Command::new("findmnt").args(["--noheadings", "--output=MAJ:MIN", "--target"]).arg(dir))?;
+        let (major, minor) = number.trim().split_once(':').context("findmnt reports no device")?;
+
+        Ok(Self { major: major.parse()?, minor: minor.parse()? })
+    }
+
+    fn stat(&self) -> PathBuf {
+        format!("/sys/dev/block/{}:{}/stat", self.major, self.minor).into()
+    }
+}
+
+/// Returns the bytes that have reached the device that holds `dir`.
+pub(crate) fn bytes_written(dir: &Path) -> Result<u64> {
+    Ok(column(&Device::of(dir)?.stat(), SECTORS_WRITTEN)? * SECTOR_BYTES)
+}
+
 /// A running measurement of one file system.
 pub(super) struct DiskMeter {
     stat: PathBuf,
@@ -44,11 +69,9 @@ pub(super) struct DiskMeter {
 impl DiskMeter {
     /// Starts measuring the file system that holds `dir`.
     pub(super) fn start(dir: &Path) -> Result<Self> {
-        let device =
-            output_of(Command::new("findmnt").args(["--noheadings", "--output=MAJ:MIN", "--target"]).arg(dir))?;
-        let (major, minor) = device.trim().split_once(':').context("findmnt reports no device")?;
-        let number = major.parse::<u32>()? << MINOR_BITS | minor.parse::<u32>()?;
-        let stat = PathBuf::from(format!("/sys/dev/block/{major}:{minor}/stat"));
+        let device = Device::of(dir)?;
+        let number = device.major << MINOR_BITS | device.minor;
+        let stat = device.stat();
 
         let perf = Command::new("perf")
             .args(["stat", "--all-cpus", "--field-separator=,", "--event", SYNC_EVENT])

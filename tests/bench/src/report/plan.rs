@@ -1,4 +1,4 @@
-//! The benchmarks of the report, and their sizes. Together they take about half an hour on two slow cores.
+//! The benchmarks of the report, and their sizes. Together they take about an hour and a half on two slow cores.
 
 use anyhow::Result;
 use clap::Parser;
@@ -21,6 +21,7 @@ pub(super) const VOLUME_GIB: f64 = 0.1;
 pub(super) const VOLUME_DELAY_SECONDS: u32 = 30;
 
 pub(super) const QUIET_MINUTES: u32 = 4;
+pub(super) const ROUND_JOBS: u32 = 1000;
 pub(super) const WORKERS: u32 = 100;
 pub(super) const DEPLOYMENTS: u32 = 200;
 
@@ -62,6 +63,8 @@ pub(super) fn steps() -> Result<Vec<Step>> {
         Step::new("ingress", "ingress-http1,ingress-h2-,ingress-handshake,dns-query", "--seconds 5")?,
         Step::new("pod-traffic", "overlay-lan,overlay-lossy,overlay-relay", "--seconds 5")?,
         Step::new("idle-traffic", "quiet-home-line,quiet-home-disk", &format!("--quiet-minutes {QUIET_MINUTES}"))?,
+        Step::new("disk-writes", "wear-", &format!("--quiet-minutes {QUIET_MINUTES}"))?,
+        Step::new("ageing", "ageing-", &format!("--round-jobs {ROUND_JOBS}"))?,
         Step::new(
             "large-cluster",
             "fleet-join,fleet-deploy,fleet-lose",

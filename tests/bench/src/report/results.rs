@@ -65,6 +65,11 @@ pub(super) fn sample() -> Results {
     };
     let relayed = of(700.0, 9.0).with_peer("gso", of(1200.0, 4.0));
     let direct = relayed.clone().with_peer("veth", of(15_300.0, 1.0));
+    let aged = of(1.25, 5.5)
+        .with_detail("newMillisecondsPerSecond", 5.0)
+        .with_detail("fullMillisecondsPerSecond", 5.2)
+        .with_detail("newStartSeconds", 1.0)
+        .with_detail("fullStartSeconds", 2.0);
 
     let outcomes = [
         ("life-deploy", life(8.0)),
@@ -89,6 +94,12 @@ pub(super) fn sample() -> Results {
         ("overlay-relay", relayed),
         ("quiet-home-line", of(6.0, 0.0)),
         ("quiet-home-disk", of(0.25, 0.0)),
+        ("wear-idle", of(0.25, 0.0)),
+        ("wear-leases", of(1.5, 0.0)),
+        ("wear-failover-small", of(2.0, 0.0)),
+        ("wear-failover-large", of(1.0, 0.0)),
+        ("ageing-growth", of(3.0, -0.1).with_detail("descriptors", 0.0).with_detail("files", 4.0)),
+        ("ageing-idle", aged),
         ("fleet-join", of(20.0, 0.0)),
         ("fleet-deploy", of(60.0, 0.0)),
         ("fleet-lose", of(12.0, 0.0)),

@@ -3,10 +3,11 @@
 use anyhow::{Context, Result};
 
 use super::plan::{
-    DEPLOYMENTS, FAILOVER_REPEATS, LIFE_PODS, LIFE_RUNS, NODE_PODS, QUIET_MINUTES, VOLUME_DELAY_SECONDS, VOLUME_GIB,
-    WORKERS,
+    DEPLOYMENTS, FAILOVER_REPEATS, LIFE_PODS, LIFE_RUNS, NODE_PODS, QUIET_MINUTES, ROUND_JOBS, VOLUME_DELAY_SECONDS,
+    VOLUME_GIB, WORKERS,
 };
 use super::results::{Results, grouped, quantity};
+use crate::ageing::{CRD_CHANGES, MEASURED_ROUNDS};
 use crate::row::Outcome;
 use crate::times::KILLS;
 use crate::upstream;
@@ -35,6 +36,8 @@ pub(super) const BLOCKS: &[Block] = &[
     Block { page: BENCHMARKS, name: "dns", render: dns },
     Block { page: BENCHMARKS, name: "pod-traffic", render: pod_traffic },
     Block { page: BENCHMARKS, name: "idle-traffic", render: idle_traffic },
+    Block { page: BENCHMARKS, name: "disk-writes", render: disk_writes },
+    Block { page: BENCHMARKS, name: "ageing", render: ageing },
     Block { page: BENCHMARKS, name: "large-cluster", render: large_cluster },
 ];
 
@@ -218,6 +221,41 @@ fn idle_traffic(results: &Results) -> Result<String> {
     table.row("Traffic on the home line, in both directions", [value("quiet-home-line", "GB a month")?]);
     table.row("Writes to the busiest disk", [value("quiet-home-disk", "GB a day")?]);
     Ok(table.0)
+}
+
+fn disk_writes(results: &Results) -> Result<String> {
+    let mut table = Table::new(&format!("Extrapolated from {QUIET_MINUTES} minutes"), ["Writes to the busiest disk"]);
+
+    for (label, benchmark) in [
+        ("20 idle pods", "wear-idle"),
+        ("The same, and five Leases that are renewed every 2 s", "wear-leases"),
+        ("4 KiB changed every 5 s in a 400 MB file, with failover", "wear-failover-small"),
+        ("The same in a 4 GB file", "wear-failover-large"),
+    ] {
+        table.row(label, [quantity(results.get(benchmark)?.measured.value, "GB a day")?]);
+    }
+    Ok(table.0)
+}
+
+fn ageing(results: &Results) -> Result<String> {
+    let growth = results.get("ageing-growth")?;
+    let idle = results.get("ageing-idle")?;
+
+    let jobs = grouped((MEASURED_ROUNDS * ROUND_JOBS).into());
+    let mut changes = Table::new(&format!("{jobs} Jobs and {CRD_CHANGES} CRD changes"), ["Change"]);
+    changes.row("Memory", [format!("{:+.1} MiB", growth.measured.value)]);
+    changes.row("Open files and sockets", [format!("{:+.1}", growth.detail("descriptors")?)]);
+    changes.row("Files in the data directory", [format!("{:+.1}", growth.detail("files")?)]);
+    changes.row("Idle CPU time", [format!("{:+.1} ms/s", growth.measured.cpu)]);
+
+    let cpu = |name| quantity(idle.detail(name)?, "ms/s");
+    let start = |name| quantity(idle.detail(name)?, "s");
+    let mut ages = Table::new("Node", ["Idle CPU time", "Start until ready"]);
+    ages.row("New", [cpu("newMillisecondsPerSecond")?, start("newStartSeconds")?]);
+    ages.row("After the year", [quantity(idle.measured.cpu, "ms/s")?, "not restarted".to_owned()]);
+    ages.row("Restarted with full archives", [cpu("fullMillisecondsPerSecond")?, start("fullStartSeconds")?]);
+
+    Ok(format!("{}\n{}", changes.0, ages.0))
 }
 
 fn large_cluster(results: &Results) -> Result<String> {
