@@ -1,6 +1,5 @@
 //! Starts and stops one Raft node, and exposes its services and status.
 
-use crate::network::stalls::{self, Stalls};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -36,6 +35,7 @@ use crate::membership::removal::Removal;
 use crate::membership::{self, MembershipError, Status};
 use crate::network::peers::Peers;
 use crate::network::sending::SnapshotTransfers;
+use crate::network::stalls::{self, Stalls};
 use crate::network::transfer::Transfers;
 use crate::network::{rpc, service};
 use crate::rollback::{DiskState, PositionTracker, reporter};

@@ -64,7 +64,7 @@ pub(crate) async fn run(inner: Arc<Inner>) {
     let has_replied = |id| inner.transfers.last_reply(id).is_some_and(|at: Instant| at.elapsed() < PERIOD * 2);
 
     // A snapshot or a large entry takes minutes on a thin link, and would have to start again.
-    let is_receiving = |id| has_replied(id) && (inner.sending.is_running(id) || inner.transfers.is_active());
+    let is_receiving = |id| has_replied(id) && (inner.sending.is_running(id) || inner.transfers.is_sending_to(id));
 
     loop {
         clock::tick(PERIOD).await;

@@ -42,6 +42,8 @@ pub(crate) struct Transfers {
     received: Mutex<Option<Instant>>,
     /// When a large frame from this node was last known to be on its way.
     sending: Mutex<Option<Instant>>,
+    /// The same for each follower that this node replicates to.
+    sending_to: Mutex<BTreeMap<NodeId, Instant>>,
     /// When each follower last replied, on any channel.
     replies: Mutex<BTreeMap<NodeId, Instant>>,
     window: Semaphore,
@@ -52,6 +54,7 @@ impl Default for Transfers {
         Self {
             received: Mutex::default(),
             sending: Mutex::default(),
+            sending_to: Mutex::default(),
             replies: Mutex::default(),
             window: Semaphore::new(LARGE_WINDOW_BYTES),
         }
@@ -67,8 +70,18 @@ impl Transfers {
         *self.received.lock()
     }
 
-    pub(crate) fn record_sending(&self) {
+    fn record_sending(&self) {
         *self.sending.lock() = Some(Instant::now());
+    }
+
+    pub(crate) fn record_sending_to(&self, follower: NodeId) {
+        self.record_sending();
+        self.sending_to.lock().insert(follower, Instant::now());
+    }
+
+    /// Returns whether a large frame is on its way to this follower.
+    pub(crate) fn is_sending_to(&self, follower: NodeId) -> bool {
+        self.sending_to.lock().get(&follower).is_some_and(|at| at.elapsed() < STALL_LIMIT)
     }
 
     pub(crate) fn record_reply(&self, follower: NodeId) {
@@ -79,7 +92,7 @@ impl Transfers {
         self.replies.lock().get(&follower).copied()
     }
 
-    pub(crate) fn is_active(&self) -> bool {
+    fn is_active(&self) -> bool {
         let last_activity = self.last_received().max(*self.sending.lock());
         last_activity.is_some_and(|at| at.elapsed() < STALL_LIMIT)
     }
@@ -214,6 +227,17 @@ mod tests {
     async fn slow_frame_arrives_and_stalled_frame_times_out() {
         assert_eq!(receive_trickle(10).await, Some(10));
         assert_eq!(receive_trickle(9).await, None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_frame_counts_only_for_its_follower() {
+        let transfers = Transfers::default();
+        transfers.record_sending_to(NodeId(2));
+        assert!(transfers.is_active() && transfers.is_sending_to(NodeId(2)));
+        assert!(!transfers.is_sending_to(NodeId(3)));
+
+        tokio::time::advance(STALL_LIMIT).await;
+        assert!(!transfers.is_sending_to(NodeId(2)));
     }
 
     #[tokio::test]

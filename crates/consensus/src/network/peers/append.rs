@@ -152,7 +152,7 @@ impl Exchange {
                 return Err(CallError::TimedOut(STALL_LIMIT));
             }
             if bytes >= LARGE_BYTES {
-                transfers.record_sending();
+                transfers.record_sending_to(*follower);
             }
         };
 
