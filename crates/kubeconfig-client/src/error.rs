@@ -30,7 +30,8 @@ pub enum Error {
          instead"
     )]
     Unverified,
-    /// The client certificate is no longer valid.
+    /// The request got no response, and by this machine's clock the client certificate is no longer valid. If that
+    /// clock is ahead, the server may have carried out the request.
     #[error(
         "the kubeconfig's client certificate expired on {}: `mesh kubeconfig` as root on a node prints a new one",
         .0.strftime("%Y-%m-%d")

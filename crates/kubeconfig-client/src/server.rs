@@ -36,6 +36,7 @@ pub struct Server {
     cluster: Value,
     user: Value,
     credentials: Arc<Mutex<Credentials>>,
+    on_warning: fn(String),
     /// The context's default namespace.
     pub namespace: String,
 }
@@ -66,6 +67,7 @@ impl Server {
             route: route(&cluster)?,
             timeout: RESPONSE_TIMEOUT,
             credentials: Arc::new(Mutex::new(Credentials::load(&user, &cluster)?)),
+            on_warning: drop,
             namespace: non_empty(&context["namespace"]).unwrap_or("default").to_owned(),
             cluster,
             user,
@@ -82,6 +84,12 @@ impl Server {
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
+    }
+
+    /// Passes on the server's warnings, which are otherwise ignored.
+    #[must_use]
+    pub fn with_warnings(self, on_warning: fn(String)) -> Self {
+        Self { on_warning, ..self }
     }
 
     /// Returns the server's URL without a trailing slash.
@@ -174,6 +182,8 @@ impl Server {
             Err(cause) => return Err(Error::Unreachable { authority, cause }),
         };
 
+        response.headers().get_all(header::WARNING).iter().filter_map(warning_text).for_each(self.on_warning);
+
         let code = response.status();
         if is_expected(&code) {
             return Ok(response);
@@ -184,6 +194,14 @@ impl Server {
         let message = non_empty(&status["message"]).map_or_else(|| format!("{authority} returned {code}"), Into::into);
         Err(Error::Status { code, message })
     }
+}
+
+/// Returns the text of a Kubernetes warning, which has the form `299 - "TEXT"`.
+pub(crate) fn warning_text(header: &HeaderValue) -> Option<String> {
+    let quoted = std::str::from_utf8(header.as_bytes()).ok()?.strip_prefix("299 - ")?;
+
+    // The only escapes are those of quotes and backslashes, which JSON shares.
+    serde_json::from_str::<String>(quoted).ok().filter(|text| !text.contains(char::is_control))
 }
 
 fn trust(cluster: &Value) -> Result<Trust, Error> {

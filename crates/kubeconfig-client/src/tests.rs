@@ -80,3 +80,16 @@ fn runs_a_plugin_again_only_when_its_token_has_expired() {
         assert_eq!(request.headers()[header::AUTHORIZATION], "Bearer valid");
     }
 }
+
+#[test]
+fn reads_only_printable_kubernetes_warnings() {
+    let rows = [
+        (r#"299 - "user \"ann\" expires""#, Some("user \"ann\" expires")),
+        (r#"299 - "\u001b[2J""#, None),
+        (r#"110 cache "Response is stale""#, None),
+        (r#"299 - "unterminated"#, None),
+    ];
+    for (header, expected) in rows {
+        assert_eq!(crate::server::warning_text(&header.parse().unwrap()).as_deref(), expected, "{header}");
+    }
+}

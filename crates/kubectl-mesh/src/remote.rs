@@ -1,7 +1,9 @@
 //! Sends admin requests through the API, with the credentials of a kubeconfig.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use admin_protocol::RESPONSE_TIMEOUT;
@@ -46,7 +48,8 @@ impl Remote {
 
         let config = kubeconfig_client::read(files)?;
         let context = context.or(config["current-context"].as_str()).unwrap_or_default().to_owned();
-        Ok(Self { server: Server::of(&config, Some(&context))?, context, is_ambient: false })
+        let server = Server::of(&config, Some(&context))?.with_warnings(print_warning);
+        Ok(Self { server, context, is_ambient: false })
     }
 
     /// Fails unless a flag named the cluster.
@@ -114,6 +117,9 @@ impl Remote {
             Err(error @ Error::Interrupted(_)) if effect != Effect::Reads => {
                 Err(anyhow!(error).context("the connection broke, and the command may have taken effect"))
             }
+            Err(error @ Error::Expired(_)) if effect != Effect::Reads => {
+                Err(anyhow!("{error}. If this machine's date is wrong, the command may have taken effect"))
+            }
             Err(error) => Err(explain(error)),
         }
     }
@@ -125,6 +131,15 @@ impl Remote {
 
 async fn read_json<T: DeserializeOwned>(body: Body) -> Result<T> {
     serde_json::from_slice(&body.read(RESPONSE_BYTES_MAX).await?).context("invalid response")
+}
+
+/// Prints a server's warning once, as kubectl does.
+pub(crate) fn print_warning(text: String) {
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
+    if PRINTED.lock().unwrap_or_else(PoisonError::into_inner).insert(text.clone()) {
+        eprintln!("warning: {text}");
+    }
 }
 
 /// Adds the next step to a failed request.

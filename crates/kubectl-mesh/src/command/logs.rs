@@ -11,7 +11,7 @@ use http_body_util::BodyExt;
 use kubeconfig_client::Server;
 
 use crate::args::ClusterArgs;
-use crate::remote::explain;
+use crate::remote::{explain, print_warning};
 use crate::target::Target;
 
 /// The lifetime of the certificate that this command requests from the local node when there is no kubeconfig.
@@ -125,7 +125,8 @@ pub(super) async fn server(args: &ClusterArgs) -> Result<Server> {
     let api = &args.at.api;
     let files = api.files();
     if !files.is_empty() {
-        let server = Server::of(&kubeconfig_client::read(&files)?, api.context.as_deref())?;
+        let server =
+            Server::of(&kubeconfig_client::read(&files)?, api.context.as_deref())?.with_warnings(print_warning);
         let Some(expired_at) = server.expired_at() else { return Ok(server) };
 
         let expired = kubeconfig_client::Error::Expired(expired_at).to_string();
