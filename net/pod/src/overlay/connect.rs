@@ -165,14 +165,22 @@ impl Engine {
     /// Sends the greeting on an accepted tunnel and starts using it.
     fn welcome(self: &Arc<Self>, slot: &Arc<Slot>, theirs: Greeting, tunnel: &Arc<Tunnel>) {
         let own_greeting = self.greeting(slot, tunnel);
+        let uses_quic = own_greeting.agree(theirs).uses_quic;
 
-        // This node now sends on the new tunnel, and the peer drops its QUIC datagrams until a greeting arrives. One lost
-        // packet must not interrupt traffic at a key rotation.
-        let copies = if own_greeting.agree(theirs).uses_quic { 2 } else { 1 };
-        tunnel.send_greeting(own_greeting, copies);
+        // The peer drops QUIC datagrams until a greeting arrives, so it must precede them. It is sent twice, because one
+        // lost packet must not interrupt traffic at a key rotation.
+        if uses_quic {
+            tunnel.send_greeting(own_greeting, 2);
+        }
 
         tunnel.agree(own_greeting, theirs, self.packets_per_key);
         self.adopt(slot, Origin { dialed_by: slot.id, instance: theirs.instance }, tunnel);
+
+        // Packets in Mesh's own format are delivered as soon as the peer sends them. If it got the greeting earlier,
+        // their responses could still take the old tunnel.
+        if !uses_quic {
+            tunnel.send_greeting(own_greeting, 1);
+        }
     }
 
     /// Builds this node's greeting and starts accepting the peer's encrypted datagrams.
