@@ -15,7 +15,7 @@
 
 # The builder's glibc must be no newer than the base image's.
 ARG BASE=debian:bookworm-slim
-ARG BUILDER=rust:1.95-bookworm
+ARG BUILDER=rust:1.100-bookworm
 
 FROM ${BUILDER} AS build
 # `release`, or `fast` for a demo, which builds much sooner and runs several times slower.

@@ -54,7 +54,7 @@ services:
       context: .
       args:
         BASE: ${BASE:-debian:bookworm-slim}
-        BUILDER: ${BUILDER:-rust:1.95-bookworm}
+        BUILDER: ${BUILDER:-rust:1.100-bookworm}
         CARGO_PROFILE: ${CARGO_PROFILE:-fast}
     hostname: node-1
     networks: {mesh: {ipv4_address: 10.83.7.11}}

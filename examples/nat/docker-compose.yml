@@ -60,7 +60,7 @@ services:
       context: ../..
       args:
         BASE: ${BASE:-debian:bookworm-slim}
-        BUILDER: ${BUILDER:-rust:1.95-bookworm}
+        BUILDER: ${BUILDER:-rust:1.100-bookworm}
         CARGO_PROFILE: ${CARGO_PROFILE:-fast}
     hostname: cloud
     environment: {MESH_FOUND: "yes", MESH_SHARED_DISK: "true"}

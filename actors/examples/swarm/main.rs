@@ -60,7 +60,6 @@ fn main() -> Result<()> {
     let first: usize = first.parse().context("FIRST is not a number")?;
 
     // An already installed provider can only be the same one.
-    let _ = rustls::crypto::ring::default_provider().install_default();
     let runtime = Arc::new(Runtime::new()?);
     let swarm = Arc::new(Swarm {
         system: ActorSystem::open(&runtime)?,

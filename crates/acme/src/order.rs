@@ -6,9 +6,13 @@ use std::time::Duration;
 use instant_acme::{
     Account, AuthorizationStatus, ChallengeType, Error, Identifier, NewOrder, Order, OrderStatus, Problem, RetryPolicy,
 };
+use rcgen::{CertificateParams, CertificateSigningRequest, DistinguishedName, KeyPair, SignatureAlgorithm};
 
 use super::transport::TryLater;
 use super::{Failure, IssueError};
+
+/// The ingress signs each handshake with this key. The library's default, P-384, takes several times as long.
+const KEY_ALGORITHM: &SignatureAlgorithm = &rcgen::PKCS_ECDSA_P256_SHA256;
 
 /// Polling policy while the CA validates the challenges and while it signs.
 const POLL_POLICY: RetryPolicy =
@@ -38,10 +42,10 @@ pub(crate) struct IssuedCertificate {
 
 /// Orders a certificate for `hosts`. The nodes must already serve the challenges for them.
 pub(crate) async fn order(account: &Account, hosts: &BTreeSet<String>) -> Result<IssuedCertificate, IssueError> {
-    let hosts: Vec<Identifier> = hosts.iter().cloned().map(Identifier::Dns).collect();
-    let mut order = account.new_order(&NewOrder::new(&hosts)).await.map_err(|error| from_acme_error(&error))?;
+    let identifiers: Vec<Identifier> = hosts.iter().cloned().map(Identifier::Dns).collect();
+    let mut order = account.new_order(&NewOrder::new(&identifiers)).await.map_err(|error| from_acme_error(&error))?;
 
-    match complete(&mut order).await {
+    match complete(&mut order, hosts).await {
         Ok(issued) => Ok(issued),
         // A busy or unreachable CA gets no further requests.
         Err(error @ Error::Other(_)) => Err(from_acme_error(&error)),
@@ -53,7 +57,7 @@ pub(crate) async fn order(account: &Account, hosts: &BTreeSet<String>) -> Result
     }
 }
 
-async fn complete(order: &mut Order) -> Result<IssuedCertificate, Error> {
+async fn complete(order: &mut Order, hosts: &BTreeSet<String>) -> Result<IssuedCertificate, Error> {
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
         let mut authorization = authorization?;
@@ -67,8 +71,19 @@ async fn complete(order: &mut Order) -> Result<IssuedCertificate, Error> {
         return Err(Error::Str("the CA rejected the order"));
     }
 
-    let key = order.finalize().await?;
-    Ok(IssuedCertificate { certificate: order.poll_certificate(&POLL_POLICY).await?, key })
+    let key = KeyPair::generate_for(KEY_ALGORITHM).map_err(|_| Error::Crypto)?;
+    let request = signing_request(hosts, &key).map_err(|_| Error::Crypto)?;
+    order.finalize_csr(request.der()).await?;
+
+    Ok(IssuedCertificate { certificate: order.poll_certificate(&POLL_POLICY).await?, key: key.serialize_pem() })
+}
+
+fn signing_request(hosts: &BTreeSet<String>, key: &KeyPair) -> Result<CertificateSigningRequest, rcgen::Error> {
+    let mut parameters = CertificateParams::new(Vec::from_iter(hosts.iter().cloned()))?;
+
+    // A CA rejects the default common name, which is not one of the hosts.
+    parameters.distinguished_name = DistinguishedName::new();
+    parameters.serialize_request(key)
 }
 
 /// Returns the first challenge error among the order's authorizations.

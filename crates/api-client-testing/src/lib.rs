@@ -59,7 +59,6 @@ fn secrets() -> Secrets {
 impl Cluster {
     /// Starts an empty cluster with the default roles.
     pub async fn start() -> Self {
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let secrets = secrets();
         let storage = MemoryStorage::new(State::default());
         let server = ApiServer::new(Arc::new(storage), Config::default(), &secrets).unwrap();

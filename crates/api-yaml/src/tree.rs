@@ -37,21 +37,21 @@ impl<'t> Tree<'t> {
             let (event, span) = event.map_err(|error| format!("line {}: {}", error.marker().line(), error.info()))?;
             let line = span.start.line();
             match event {
-                Event::Scalar(text, style, anchor, tag) => {
-                    let scalar =
-                        Scalar { text, plain: style == ScalarStyle::Plain, tag: tag.as_deref().and_then(name) };
-                    builder.add(Node::Scalar(scalar), line, anchor);
+                Event::Scalar { value, style, anchor_id, tag, .. } => {
+                    let plain = matches!(style, ScalarStyle::Plain { .. });
+                    let scalar = Scalar { text: value, plain, tag: tag.as_deref().and_then(name) };
+                    builder.add(Node::Scalar(scalar), line, anchor_id);
                 }
-                Event::SequenceStart(_, anchor, _) => builder.open(Node::Sequence(Vec::new()), line, anchor),
-                Event::MappingStart(_, anchor, _) => builder.open(Node::Mapping(Vec::new()), line, anchor),
-                Event::SequenceEnd | Event::MappingEnd => _ = builder.open.pop(),
-                Event::Alias(id) => {
+                Event::SequenceStart { anchor_id, .. } => builder.open(Node::Sequence(Vec::new()), line, anchor_id),
+                Event::MappingStart { anchor_id, .. } => builder.open(Node::Mapping(Vec::new()), line, anchor_id),
+                Event::SequenceEnd { .. } | Event::MappingEnd { .. } => _ = builder.open.pop(),
+                Event::Alias { anchor_id: id, .. } => {
                     let name = span.slice(text).unwrap_or_default().trim_start_matches('*');
                     let to = *builder.anchors.get(&id).ok_or_else(|| format!("unknown anchor '{name}' referenced"))?;
                     builder.add(Node::Alias(to, name), line, 0);
                 }
-                Event::UnresolvedAlias(name) => return Err(format!("unknown anchor '{name}' referenced")),
-                Event::DocumentEnd => break,
+                Event::UnresolvedAlias { name, .. } => return Err(format!("unknown anchor '{name}' referenced")),
+                Event::DocumentEnd { .. } => break,
                 _ => {}
             }
         }

@@ -111,10 +111,10 @@ impl Schedule {
             Form::Every(seconds) => Timestamp::from_second(after.as_second().checked_add(*seconds)?).ok(),
             Form::At { minute, hour, day, month, weekday, zone } => {
                 let mut second = (after.as_second().div_euclid(60) + 1) * 60;
-                let last_year = after.to_zoned(zone.clone()).year().checked_add(SEARCH_YEARS)?;
+                let last_year = after.to_zoned_datetime(zone.clone()).year().checked_add(SEARCH_YEARS)?;
                 loop {
                     let at = Timestamp::from_second(second).ok()?;
-                    let local = at.to_zoned(zone.clone());
+                    let local = at.to_zoned_datetime(zone.clone());
                     let date = local.date();
                     if local.year() > last_year {
                         return None;
@@ -167,7 +167,7 @@ fn parse_fields(text: &str, zone: TimeZone) -> Result<Schedule, ScheduleError> {
 
 /// Returns the start of a day, which is not always midnight.
 fn start(date: Date, zone: &TimeZone) -> Option<i64> {
-    Some(date.to_zoned(zone.clone()).ok()?.timestamp().as_second())
+    Some(date.to_zoned_datetime(zone.clone()).ok()?.timestamp().as_second())
 }
 
 /// If both the day and the weekday are restricted, a date needs to match only one of them.

@@ -365,7 +365,7 @@ fn normalize_base64(text: &str) -> Result<Option<String>, DecodeError> {
 
     let at = match LENIENT.decode(text.replace(['\r', '\n'], "")) {
         Ok(bytes) => return Ok(Some(STANDARD.encode(bytes))),
-        Err(Base64Error::InvalidByte(at, _) | Base64Error::InvalidLastSymbol(at, _)) => at,
+        Err(Base64Error::InvalidByte(at, _) | Base64Error::InvalidLastSymbol { offset: at, .. }) => at,
         Err(Base64Error::InvalidLength(_) | Base64Error::InvalidPadding) => text.len() / 4 * 4,
     };
     Err(DecodeError::Type(format!("illegal base64 data at input byte {at}")))

@@ -68,7 +68,7 @@ async fn main() -> Result<()> {
         more_serving: Vec::new(),
         client_roots: vec![ca.certificate.der().clone()],
         serving_ca_pem: ca.certificate.pem(),
-        token_key_pem: KeyPair::generate()?.serialize_pem(),
+        token_key_pem: KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?.serialize_pem(),
         more_token_keys_pem: Vec::new(),
         retiring_root: None,
         revoked: Default::default(),

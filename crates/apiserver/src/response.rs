@@ -35,7 +35,7 @@ pub(crate) fn error_response(encoding: Encoding, error: &ApiError) -> Response<R
 }
 
 pub(crate) fn header_value(text: &str) -> HeaderValue {
-    HeaderValue::from_str(text).unwrap_or_else(|_| HeaderValue::from_static(""))
+    HeaderValue::from_bytes(text.as_bytes()).unwrap_or_else(|_| HeaderValue::from_static(""))
 }
 
 /// Responds with a document and its `ETag`, or with 304 if the client's copy is current.

@@ -66,7 +66,7 @@ fn serve(file: &File, request: &HeaderMap) -> Response<Bytes> {
     };
 
     let headers = response.headers_mut();
-    headers.insert(header::ETAG, HeaderValue::from_str(&file.etag).expect("an entity tag is ASCII"));
+    headers.insert(header::ETAG, HeaderValue::from_bytes(file.etag.as_bytes()).expect("an entity tag is ASCII"));
     headers.insert(header::VARY, HeaderValue::from_static("Accept"));
     if accepts_gzip {
         headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));

@@ -31,7 +31,11 @@ impl Server {
         let identity = rcgen::generate_simple_self_signed(["a.test".into(), "127.0.0.1".into()]).unwrap();
         let chain = vec![identity.cert.der().clone()];
         let key = PrivateKeyDer::Pkcs8(identity.signing_key.serialize_der().into());
-        let config = rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(chain.clone(), key);
+        let config = rustls::ServerConfig::builder_with_provider(tls_compat::provider())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(chain.clone(), key);
 
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

@@ -6,7 +6,7 @@ mod push;
 
 use std::collections::HashMap;
 use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{self, BufRead, Read, Seek, SeekFrom};
 use std::path::Path;
 
 use container_types::hex;
@@ -377,7 +377,12 @@ impl<R: Read + Seek> Tar<R> {
         let compression = if magic.starts_with(GZIP_MAGIC) { "+gzip" } else { "" };
 
         let mut hasher = Sha256::new();
-        io::copy(&mut self.open(extent)?, &mut hasher)?;
+        let mut layer = io::BufReader::new(self.open(extent)?);
+        while let chunk @ [_, ..] = layer.fill_buf()? {
+            hasher.update(chunk);
+            let length = chunk.len();
+            layer.consume(length);
+        }
         let digest = format!("sha256:{}", hex(&hasher.finalize()));
 
         Ok(Descriptor::new(&format!("{LAYER}{compression}"), digest, extent.size))

@@ -73,7 +73,7 @@ impl Target {
             }
             (_, Some(header)) if header.is_empty() => return Err(InvalidTarget::Host),
             (_, Some(header)) => header.clone(),
-            (Some(uri), None) => HeaderValue::from_str(uri.as_str()).map_err(|_| InvalidTarget::Host)?,
+            (Some(uri), None) => HeaderValue::from_bytes(uri.as_str().as_bytes()).map_err(|_| InvalidTarget::Host)?,
             (None, None) if request.version() < Version::HTTP_11 => HeaderValue::from_static(""),
             (None, None) => return Err(InvalidTarget::HostCount),
         };
@@ -96,7 +96,7 @@ impl Target {
     /// # Errors
     /// Fails if it is malformed or ambiguous.
     pub fn new(authority: &str, path_and_query: &str) -> Result<Self, InvalidTarget> {
-        let authority = HeaderValue::from_str(authority).map_err(|_| InvalidTarget::Host)?;
+        let authority = HeaderValue::from_bytes(authority.as_bytes()).map_err(|_| InvalidTarget::Host)?;
         Self::normalize(authority, &path_and_query.parse().map_err(|_| InvalidTarget::Path)?)
     }
 

@@ -99,9 +99,12 @@ impl ResolvesServerCert for Resolver {
 
 /// Generates a self-signed fallback certificate, as other ingress controllers do.
 fn self_signed() -> Option<Arc<CertifiedKey>> {
-    let generated = rcgen::generate_simple_self_signed(["mesh.invalid".to_owned()]).ok()?;
-    let key = PrivateKeyDer::try_from(generated.signing_key.serialize_der()).ok()?;
-    CertifiedKey::from_der(vec![generated.cert.der().clone()], key, &ring::default_provider()).ok().map(Arc::new)
+    // Any client can trigger a handshake with this key, and P-256 signs several times faster than the default curve.
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).ok()?;
+    let certificate = rcgen::CertificateParams::new(["mesh.invalid".to_owned()]).ok()?.self_signed(&key).ok()?;
+
+    let key = PrivateKeyDer::try_from(key.serialize_der()).ok()?;
+    CertifiedKey::from_der(vec![certificate.der().clone()], key, &tls_compat::ring_provider()).ok().map(Arc::new)
 }
 
 /// The TLS configuration of one listener.
@@ -167,7 +170,7 @@ impl Tls {
 }
 
 fn http_config(verifier: Arc<dyn ClientCertVerifier>) -> Result<ServerConfig, rustls::Error> {
-    let builder = ServerConfig::builder_with_provider(ring::default_provider().into());
+    let builder = ServerConfig::builder_with_provider(tls_compat::ring_provider().into());
     let builder = builder.with_safe_default_protocol_versions()?.with_client_cert_verifier(verifier);
 
     let mut config = builder.with_cert_resolver(Arc::new(ResolvesServerCertUsingSni::new()));

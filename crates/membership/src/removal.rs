@@ -182,7 +182,7 @@ pub async fn trust_successor(store: &Store, members: &Members, endpoint: &Endpoi
         let knows_other_voter = members.peers.load().voters().any(|voter| voter.id != members.local_id);
         if knows_other_voter || store.leading().is_some() {
             if leadership.changed().await.is_err() {
-                return std::future::pending().await;
+                std::future::pending::<Infallible>().await;
             }
             continue;
         }

@@ -58,8 +58,3 @@ fn main() -> std::process::ExitCode {
         }
     }
 }
-
-fn install_crypto_provider() {
-    // This is the only provider in the binary, so an error only means that it is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-}

@@ -24,8 +24,6 @@ pub(crate) struct Throwaway {
 impl Throwaway {
     /// Starts the cluster on free loopback ports, and waits until it has its default objects.
     pub(crate) async fn start(system: &ActorSystem, disabled_controllers: Vec<&'static str>) -> Result<Self> {
-        crate::install_crypto_provider();
-
         let mut builder = tempfile::Builder::new();
         builder.prefix("mesh-test-").permissions(std::fs::Permissions::from_mode(0o700));
 

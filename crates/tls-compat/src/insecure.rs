@@ -23,7 +23,7 @@ pub fn client() -> Arc<ClientConfig> {
 /// Never panics, because the provider has cipher suites for its default protocol versions.
 #[must_use]
 pub fn builder() -> ConfigBuilder<ClientConfig, WantsClientCert> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(crate::ring_provider());
     let mut schemes = provider.signature_verification_algorithms.supported_schemes();
     // No signature is verified, so the server may also have a key that the provider does not support.
     schemes.push(SignatureScheme::ECDSA_NISTP521_SHA512);

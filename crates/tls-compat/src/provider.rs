@@ -18,11 +18,18 @@ static ADDED: [(SignatureScheme, Algorithms); 3] = [
     (SignatureScheme::ECDSA_NISTP521_SHA512, &[&P521_SHA512, &P384_SHA512, &P256_SHA512]),
 ];
 
+/// Returns the unchanged provider of `ring`, which is Mesh's only cryptography library for TLS.
+#[must_use]
+#[expect(deprecated, reason = "it lacks post-quantum key exchange, as the threat model says")]
+pub fn ring_provider() -> CryptoProvider {
+    ring::default_provider()
+}
+
 /// Returns the provider for connections on which either certificate comes from a user.
 #[must_use]
 pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
-        let base = ring::default_provider();
+        let base = ring_provider();
         let signature_verification_algorithms = extended(base.signature_verification_algorithms);
         Arc::new(CryptoProvider { signature_verification_algorithms, key_provider: &Keys, ..base })
     });

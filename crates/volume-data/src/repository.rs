@@ -24,7 +24,7 @@ mod verification;
 use std::io;
 use std::sync::Arc;
 
-use jiff::Span;
+use rustic_core::jiff::Span;
 use rustic_core::repofile::{Chunker, MasterKey};
 use rustic_core::{
     ConfigOptions, Credentials, FileType, KeyOptions, LimitOption, OpenStatus, PruneOptions, RepositoryBackends,

@@ -83,7 +83,6 @@ pub type Salt = [u8; 32];
 pub type Salts = Box<dyn FnMut() -> Option<Salt> + Send>;
 
 /// Returns salts from the operating system's random number generator.
-#[must_use]
 pub fn system_salts() -> Salts {
     let random = SystemRandom::new();
     Box::new(move || {

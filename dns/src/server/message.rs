@@ -152,7 +152,7 @@ impl Question {
             Data::Cname(target) => RData::CNAME(CNAME(self::name(&target)?)),
             Data::Ptr(target) => RData::PTR(PTR(self::name(&target)?)),
             Data::Ns(target) => RData::NS(NS(self::name(&target)?)),
-            Data::Txt(text) => RData::TXT(TXT::new(vec![text])),
+            Data::Txt(text) => RData::TXT(TXT::try_from(text).ok()?),
             Data::Soa(serial) => soa(record.name.as_deref(), &name, serial)?,
         };
 

@@ -14,14 +14,14 @@ use ipnet::Ipv4Net;
 pub(crate) use message::{Route, Target, Veth};
 pub(crate) use monitor::RouteMonitor;
 use netlink_packet_core::{
-    NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkBuffer, NetlinkMessage,
-    NetlinkPayload,
+    Emitable, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkBuffer,
+    NetlinkMessage, NetlinkPayload,
 };
 use netlink_packet_route::RouteNetlinkMessage as Message;
 use netlink_packet_route::address::AddressAttribute;
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
-use netlink_sys::protocols::NETLINK_ROUTE;
 use netlink_sys::{Socket, SocketAddr};
+use nix::libc::NETLINK_ROUTE;
 
 /// Maximum datagrams read per request. A dump has a few dozen messages in each.
 const MAX_DATAGRAMS: usize = 65_536;
@@ -41,7 +41,7 @@ pub(crate) struct Netlink {
 impl Netlink {
     /// Opens a socket in the calling thread's network namespace.
     pub(crate) fn open() -> io::Result<Self> {
-        let mut socket = Socket::new(NETLINK_ROUTE)?;
+        let socket = Socket::new(NETLINK_ROUTE)?;
         socket.bind_auto()?;
         socket.connect(&SocketAddr::new(0, 0))?;
         Ok(Self { socket, sequence: 0 })
@@ -166,10 +166,9 @@ impl Netlink {
         let mut packet = NetlinkMessage::from(request);
         packet.header.flags = NLM_F_REQUEST | NLM_F_ACK | flags;
         packet.header.sequence_number = self.sequence;
-        packet.finalize();
 
-        let mut bytes = vec![0; packet.buffer_len()];
-        packet.serialize(&mut bytes);
+        let mut bytes = Vec::new();
+        packet.emit(&mut bytes).map_err(io::Error::other)?;
         self.socket.send(&bytes, 0)?;
 
         for _ in 0..MAX_DATAGRAMS {
@@ -184,7 +183,7 @@ impl Netlink {
     /// Parses one datagram of the current response. Returns whether it was the last.
     fn read(&self, mut datagram: &[u8], visit: &mut dyn FnMut(Message)) -> io::Result<bool> {
         while !datagram.is_empty() {
-            let header = NetlinkBuffer::new_checked(datagram).map_err(io::Error::other)?;
+            let header = NetlinkBuffer::new(datagram).map_err(io::Error::other)?;
             let parsed = NetlinkMessage::<Message>::deserialize(datagram);
             // Messages are aligned to four bytes.
             let length = (header.length() as usize).next_multiple_of(4).clamp(1, datagram.len());
@@ -202,7 +201,7 @@ impl Netlink {
 
             match packet.payload {
                 NetlinkPayload::InnerMessage(response) => visit(response),
-                NetlinkPayload::Error(error) if error.code.is_some() => return Err(error.to_io()),
+                NetlinkPayload::Error(error) if !error.is_ack() => return Err(error.to_io()),
                 // An error message without a code is the acknowledgement.
                 NetlinkPayload::Error(_) | NetlinkPayload::Done(_) => return Ok(true),
                 _ => {}

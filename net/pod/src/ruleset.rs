@@ -13,9 +13,9 @@ use std::io;
 use std::time::Duration;
 
 use net_cluster::socket::udp::register_fd;
-use netlink_sys::protocols::NETLINK_NETFILTER;
 use netlink_sys::{Socket, SocketAddr};
 use nix::errno::Errno;
+use nix::libc::NETLINK_NETFILTER;
 use nix::sys::socket::{setsockopt, sockopt};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
@@ -66,9 +66,9 @@ impl RulesetMonitor {
     /// # Errors
     /// Fails without `CAP_NET_ADMIN`.
     pub fn open() -> io::Result<Self> {
-        let mut socket = Socket::new(NETLINK_NETFILTER)?;
+        let socket = Socket::new(NETLINK_NETFILTER)?;
         socket.bind(&SocketAddr::new(0, GROUPS))?;
-        socket.set_non_blocking(true)?;
+        socket.set_nonblocking(true)?;
 
         // In a user namespace, the size cannot exceed `net.core.rmem_max`.
         setsockopt(&socket, sockopt::RcvBufForce, &BUFFER_BYTES)

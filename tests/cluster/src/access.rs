@@ -34,7 +34,7 @@ impl Access {
             .map_err(|error| anyhow!("the client certificate is not valid PEM: {error:?}"))?;
         let key = PrivateKeyDer::from_pem_slice(&decoded(kubeconfig, "client-key-data: ")?);
         let key = key.map_err(|error| anyhow!("the client key is not valid PEM: {error:?}"))?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(tls_compat::ring_provider());
         let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
         let config = Arc::new(config.with_root_certificates(roots).with_client_auth_cert(chain, key)?);
         let server = field(kubeconfig, "server: https://")?.parse().context("the server is not an address and port")?;

@@ -20,7 +20,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 pub fn anonymous(kubeconfig: &str, to: SocketAddr, method: &str, path: &str, body: &[u8]) -> Result<Reply> {
     let mut roots = RootCertStore::empty();
     roots.add(ca_certificate(kubeconfig)?)?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(tls_compat::ring_provider());
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let config = config.with_root_certificates(roots).with_no_client_auth();
     let connection = ClientConnection::new(Arc::new(config), to.ip().into())?;

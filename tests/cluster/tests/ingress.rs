@@ -108,7 +108,7 @@ fn secure(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     )?;
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from(made.cert.der().to_vec()))?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(tls_compat::ring_provider());
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let config = Arc::new(config.with_root_certificates(roots).with_no_client_auth());
     let address = sandbox.address("node-3")?;

@@ -10,7 +10,6 @@ use hyper::Request;
 use hyper::body::Bytes;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
@@ -28,8 +27,8 @@ pub(crate) async fn call(method: &str, path: &str, body: Option<&Value>) -> Resu
     for root in CertificateDer::pem_file_iter(account.join("ca.crt"))? {
         roots.add(root?)?;
     }
-    let tls = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()?;
+    #[expect(deprecated, reason = "any provider will do")]
+    let tls = ClientConfig::builder();
     let tls = Arc::new(tls.with_root_certificates(roots).with_no_client_auth());
     let [host, port] =
         ["KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT"].map(|name| std::env::var(name).unwrap_or_default());

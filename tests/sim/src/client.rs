@@ -51,7 +51,7 @@ fn write(register: u32, value: Value) -> Command {
 /// Writes and reads until the node crashes. `client` is unique in the run, which makes the written values unique.
 pub async fn work(node: Arc<Node>, history: History, client: u32, seed: u64, flaw: Option<Flaw>) {
     let mut rng = StdRng::seed_from_u64(seed);
-    for round in 1.. {
+    for round in 1..=u64::MAX {
         sleep(PAUSE.mul_f64(rng.random())).await;
         let register = rng.random_range(0..KEYS);
         if rng.random_bool(0.5) {

@@ -62,7 +62,7 @@ pub(super) async fn find(dirs: &[PathBuf], path: &str) -> io::Result<(PathBuf, M
 
 fn redirect(to: &str) -> Response<ReplyBody> {
     let mut response = text(StatusCode::MOVED_PERMANENTLY, String::new());
-    if let Ok(to) = HeaderValue::from_str(to) {
+    if let Ok(to) = HeaderValue::from_bytes(to.as_bytes()) {
         response.headers_mut().insert(header::LOCATION, to);
     }
     response

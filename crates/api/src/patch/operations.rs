@@ -11,8 +11,12 @@ pub(super) fn apply(object: &mut Value, operation: PatchOperation) -> Option<()>
         PatchOperation::Remove(op) => remove(object, &op.path).map(drop),
         PatchOperation::Replace(op) => object.pointer_mut(op.path.as_str()).map(|found| *found = op.value.into()),
         PatchOperation::Move(op) => {
+            if op.path == op.from {
+                return object.pointer(op.from.as_str()).map(drop);
+            }
+
             // A value cannot move into one of its own children.
-            if op.path.starts_with(&op.from) && op.path != op.from {
+            if op.path.starts_with(&op.from) {
                 return None;
             }
 

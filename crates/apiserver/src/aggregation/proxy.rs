@@ -124,6 +124,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_name_need_not_be_ascii() {
+        let user = User { name: "Jürgen".into(), groups: vec!["Büro".into()], ..User::default() };
+        let headers = with_identity(HeaderMap::new(), &user);
+
+        assert_eq!(headers["x-remote-user"].as_bytes(), "Jürgen".as_bytes());
+        assert_eq!(headers["x-remote-group"].as_bytes(), "Büro".as_bytes());
+    }
+
+    #[test]
     fn redirects_do_not_reach_the_client() {
         let cases =
             [(302, "location", Some(502)), (307, "location", Some(502)), (304, "etag", None), (201, "location", None)];

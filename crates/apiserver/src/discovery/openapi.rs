@@ -57,7 +57,7 @@ pub(super) fn v3(shared: &ServerState, head: &Head, path: &str) -> Result<Respon
 
 /// Returns the RFC 9110 date one year from now, which caches treat as never expiring.
 fn in_a_year(now: Timestamp) -> String {
-    let now = now.to_zoned(TimeZone::UTC);
+    let now = now.to_zoned_datetime(TimeZone::UTC);
     let then = now.checked_add(1.year()).unwrap_or(now);
     then.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string()
 }

@@ -50,7 +50,7 @@ pub(crate) async fn post(
 
     let mut request = Request::post(&webhook.url).header(header::CONTENT_TYPE, "application/json");
     if !webhook.authorization.is_empty() {
-        request = request.header(header::AUTHORIZATION, &webhook.authorization);
+        request = request.header(header::AUTHORIZATION, webhook.authorization.as_bytes());
     }
     fetch(shared, trust, request.body(body).map_err(|error| error.to_string())?, limit).await
 }

@@ -148,7 +148,7 @@ mod tests {
     fn reads_token_from_websocket_subprotocols() {
         let check = |protocols: &str, expect: Result<Option<&str>, ()>| {
             let mut headers = HeaderMap::new();
-            headers.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_str(protocols).unwrap());
+            headers.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_bytes(protocols.as_bytes()).unwrap());
             let found = in_protocols(&headers).map_err(drop);
             assert_eq!(found, expect.map(|token| token.map(str::to_owned)), "{protocols}");
         };

@@ -74,7 +74,7 @@ impl FlowSchema {
         let level = levels.iter().find(|level| meta::name(level) == flow_control::level(schema));
         let owners = [("x-kubernetes-pf-flowschema-uid", Some(schema)), ("x-kubernetes-pf-prioritylevel-uid", level)];
         let headers = owners.into_iter().filter_map(|(name, object)| {
-            Some((HeaderName::from_static(name), HeaderValue::from_str(meta::uid(object?)).ok()?))
+            Some((HeaderName::from_static(name), HeaderValue::from_bytes(meta::uid(object?).as_bytes()).ok()?))
         });
         Self {
             response_headers: headers.collect(),

@@ -200,7 +200,7 @@ async fn serve_http<H: Handler>(
 
         // Shutdown waits only for the GOAWAY to an HTTP/2 client that has sent a request. Otherwise the token is
         // dropped here.
-        let pending_notice = Some(pending_notice).filter(|_| multiplexed && got_request.is_cancelled());
+        let pending_notice = (multiplexed && got_request.is_cancelled()).then_some(pending_notice);
         tokio::select! {
             outcome = drive(connection.as_mut(), &gather) => return outcome,
             () = wait_until_closable(&got_request, multiplexed) => {}

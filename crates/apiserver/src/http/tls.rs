@@ -50,7 +50,7 @@ pub fn config(
     key: PrivateKeyDer<'static>,
     clients: Arc<dyn ClientCertVerifier>,
 ) -> Result<ServerConfig, TlsError> {
-    let only = CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider())?;
+    let only = CertifiedKey::from_der(chain, key, &tls_compat::ring_provider())?;
     config_with_resolver(Arc::new(SingleCertAndKey::from(only)), clients)
 }
 
@@ -58,7 +58,7 @@ fn config_with_resolver(
     resolver: Arc<dyn ResolvesServerCert>,
     clients: Arc<dyn ClientCertVerifier>,
 ) -> Result<ServerConfig, TlsError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(tls_compat::ring_provider());
     let builder = ServerConfig::builder_with_details(provider, clock::for_tls());
     let builder = builder.with_safe_default_protocol_versions()?.with_client_cert_verifier(clients);
     let mut config = builder.with_cert_resolver(resolver);
@@ -72,7 +72,7 @@ fn config_with_resolver(
 /// See [`TlsError`].
 pub fn signed_by(client_roots: &[CertificateDer<'static>]) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
     let roots = roots(client_roots)?;
-    let provider = rustls::crypto::ring::default_provider();
+    let provider = tls_compat::ring_provider();
     let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.into()).allow_unauthenticated();
     Ok(verifier.build()?)
 }
@@ -93,7 +93,7 @@ pub(crate) fn signer_of(chain: &[CertificateDer<'_>], client_roots: &[Certificat
 /// authenticate it later.
 #[must_use]
 pub fn accept_any_client() -> Arc<dyn ClientCertVerifier> {
-    tls_compat::accept_any_client(&rustls::crypto::ring::default_provider())
+    tls_compat::accept_any_client(&tls_compat::ring_provider())
 }
 
 fn roots(certificates: &[CertificateDer<'static>]) -> Result<RootCertStore, TlsError> {

@@ -65,7 +65,7 @@ impl TestCa {
             more_serving: Vec::new(),
             client_roots: vec![self.certificate.der().clone()],
             serving_ca_pem: self.certificate.pem(),
-            token_key_pem: KeyPair::generate().unwrap().serialize_pem(),
+            token_key_pem: KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_pem(),
             more_token_keys_pem: Vec::new(),
             retiring_root: None,
             revoked,
@@ -160,7 +160,7 @@ impl Cluster {
     fn client_config(&self, identity: &ClientIdentity<'_>, protocol: Protocol) -> ClientConfig {
         let mut roots = RootCertStore::empty();
         roots.add(self.authority.certificate.der().clone()).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(tls_compat::ring_provider());
         let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
         let builder = builder.with_root_certificates(roots);
         let (certificate, key) = match identity {

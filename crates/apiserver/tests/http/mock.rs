@@ -28,7 +28,7 @@ pub(crate) async fn serve(
     respond: impl Fn(&str, &str, Value) -> (u16, Value) + Send + Sync + 'static,
 ) -> String {
     let (certificate, key) = authority.leaf("mock", "");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(tls_compat::ring_provider());
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
     let config = config.with_no_client_auth().with_single_cert(vec![certificate.der().clone()], key).unwrap();

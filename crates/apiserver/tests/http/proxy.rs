@@ -70,7 +70,7 @@ impl Kubelets for Pods {
 fn self_signed(clients: Arc<RootCertStore>) -> TlsAcceptor {
     let key = KeyPair::generate().unwrap();
     let certificate = CertificateParams::new(vec!["pod".to_owned()]).unwrap().self_signed(&key).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(tls_compat::ring_provider());
     let clients = WebPkiClientVerifier::builder_with_provider(clients, provider.clone()).allow_unauthenticated();
     let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();

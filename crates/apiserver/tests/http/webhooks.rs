@@ -31,7 +31,7 @@ async fn serve(authority: &TestCa) -> u16 {
 }
 
 async fn serve_as(certificate: &rcgen::Certificate, key: &rcgen::KeyPair) -> u16 {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(tls_compat::ring_provider());
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
     let config = config.with_no_client_auth().with_single_cert(vec![certificate.der().clone()], key).unwrap();

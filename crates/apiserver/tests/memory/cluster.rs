@@ -23,7 +23,7 @@ pub(crate) async fn cluster_on(storage: &MemoryStorage, config: Config) -> (ApiS
         more_serving: Vec::new(),
         client_roots: vec![certificate.der().clone()],
         serving_ca_pem: certificate.pem(),
-        token_key_pem: KeyPair::generate().unwrap().serialize_pem(),
+        token_key_pem: KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_pem(),
         more_token_keys_pem: Vec::new(),
         retiring_root: None,
         revoked: Default::default(),

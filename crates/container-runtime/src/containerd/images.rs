@@ -131,7 +131,7 @@ impl Containerd {
     pub(super) async fn read_image_ages(&self) -> Result<BTreeMap<String, Duration>, RuntimeError> {
         let age = |record: ImageRecord| {
             let stored_at = super::time(record.updated_at.as_ref())?;
-            Some((record.name, clock::machine().duration_since(stored_at.into()).ok()?))
+            Some((record.name, clock::machine().duration_since(stored_at.try_into().ok()?).ok()?))
         };
 
         Ok(self.image_records().await?.into_iter().filter_map(age).collect())

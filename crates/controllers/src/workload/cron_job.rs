@@ -295,7 +295,7 @@ fn job_at(cron_job: &CronJob, at: Timestamp) -> Value {
 /// Formats a time in the CronJob's time zone.
 fn local(cron_job: &CronJob, at: Timestamp) -> String {
     let zone = cron::zone(cron_job.spec().time_zone()).unwrap_or(TimeZone::UTC);
-    let local = at.to_zoned(zone);
+    let local = at.to_zoned_datetime(zone);
     if local.offset().seconds() == 0 {
         return meta::time(at);
     }

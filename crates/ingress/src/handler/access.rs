@@ -203,7 +203,7 @@ impl BackendRequest<'_> {
             grant.reserve(header::AUTHORIZATION.as_str());
         }
         if let Ok(name) = basic.user_header.parse::<HeaderName>() {
-            grant.headers.insert(name, user.try_into().unwrap_or(HeaderValue::from_static("")));
+            grant.headers.insert(name, user.as_bytes().try_into().unwrap_or(HeaderValue::from_static("")));
         }
         Ok(())
     }
@@ -234,7 +234,7 @@ fn password_prompt(basic: &BasicAuth) -> EarlyResponse {
         EarlyResponse::from(ErrorResponse(StatusCode::UNAUTHORIZED, "a user name and password are required"));
     prompt.extensions_mut().insert(PasswordPrompt);
 
-    if let Ok(challenge) = format!("Basic realm=\"{}\"", basic.realm.replace(['"', '\\'], "")).try_into() {
+    if let Ok(challenge) = format!("Basic realm=\"{}\"", basic.realm.replace(['"', '\\'], "")).into_bytes().try_into() {
         prompt.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
     }
     prompt

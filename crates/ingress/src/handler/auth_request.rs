@@ -101,7 +101,7 @@ impl BackendRequest<'_> {
 
         headers::remove_matching(outgoing, |name| DESCRIBING_HEADERS.contains(&name));
         let mut set = |name: &'static str, value: &str| {
-            if let Ok(value) = HeaderValue::from_str(value) {
+            if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
                 outgoing.append(HeaderName::from_static(name), value);
             }
         };

@@ -62,7 +62,7 @@ impl BackendRequest<'_> {
 
         let secure = if self.origin.secure && !affinity.attributes.contains("; Secure") { "; Secure" } else { "" };
         let cookie = format!("{}={endpoint:016x}{}{secure}", affinity.cookie, affinity.attributes);
-        if let Ok(value) = HeaderValue::try_from(cookie) {
+        if let Ok(value) = HeaderValue::try_from(cookie.into_bytes()) {
             response.headers_mut().append(header::SET_COOKIE, value);
         }
     }

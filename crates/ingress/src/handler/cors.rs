@@ -92,7 +92,8 @@ fn has_wildcard(list: &[String]) -> bool {
 
 /// Returns a policy's headers as written. `is_complete` adds those that only a preflight needs.
 pub(super) fn literal_headers(cors: &Cors, origin: Option<HeaderValue>, is_complete: bool) -> HeaderMap {
-    let joined = |list: &[String]| HeaderValue::try_from(list.join(", ")).ok().filter(|value| !value.is_empty());
+    let joined =
+        |list: &[String]| HeaderValue::try_from(list.join(", ").into_bytes()).ok().filter(|value| !value.is_empty());
     // With credentials, a browser would treat the wildcard as a literal header name.
     let exposed: Vec<String> = cors.exposed.iter().filter(|name| !cors.credentials || *name != "*").cloned().collect();
 

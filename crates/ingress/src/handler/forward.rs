@@ -187,7 +187,8 @@ impl BackendRequest<'_> {
             match filter {
                 Filter::RequestHeaders(change) => headers::change_request(&mut head.headers, change),
                 Filter::Rewrite(rewrite) => {
-                    if let Some(Ok(rewritten)) = rewrite.host.as_deref().map(HeaderValue::from_str) {
+                    if let Some(Ok(rewritten)) = rewrite.host.as_deref().map(str::as_bytes).map(HeaderValue::from_bytes)
+                    {
                         host = rewritten;
                     }
                     if let Some(change) = &rewrite.path {

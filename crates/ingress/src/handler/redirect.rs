@@ -84,7 +84,7 @@ fn bracketed(host: &str) -> String {
 fn redirect_to(status: StatusCode, location: &str) -> Response<Body> {
     let mut response = Response::new(empty());
     *response.status_mut() = status;
-    if let Ok(location) = HeaderValue::from_str(location) {
+    if let Ok(location) = HeaderValue::from_bytes(location.as_bytes()) {
         response.headers_mut().insert(header::LOCATION, location);
     }
     response

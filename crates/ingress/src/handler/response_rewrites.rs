@@ -36,7 +36,9 @@ impl BackendRequest<'_> {
 
 fn edit(headers: &mut HeaderMap, name: &HeaderName, replace: impl Fn(&str) -> Option<String>) {
     for (_, value) in headers.iter_mut().filter(|(key, _)| *key == name) {
-        if let Some(replaced) = value.to_str().ok().and_then(&replace).and_then(|text| text.try_into().ok()) {
+        if let Some(replaced) =
+            value.to_str().ok().and_then(&replace).and_then(|text| text.into_bytes().try_into().ok())
+        {
             *value = replaced;
         }
     }

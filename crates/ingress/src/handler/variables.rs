@@ -37,7 +37,8 @@ impl BackendRequest<'_> {
     /// Returns headers for [`headers::replace`].
     pub(super) fn expand_headers<B>(&self, templates: &[(String, Template)], request: &Request<B>) -> HeaderMap {
         let header = |(name, value): &(String, Template)| {
-            let value = HeaderValue::try_from(self.expand(value, request)).unwrap_or(HeaderValue::from_static(""));
+            let value =
+                HeaderValue::try_from(self.expand(value, request).as_bytes()).unwrap_or(HeaderValue::from_static(""));
             Some((name.parse::<HeaderName>().ok()?, value))
         };
         templates.iter().filter_map(header).collect()

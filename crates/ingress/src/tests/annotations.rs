@@ -184,6 +184,7 @@ async fn annotations_shape_the_response() {
         (&format!("{MIDDLEWARES}=d-strip@kubernetescrd,d-add@kubernetescrd"), "/app/../x", "GET /v1/x"),
         (&format!("{MIDDLEWARES}=d-strip@kubernetescrd,d-add@kubernetescrd"), "/app../x", "1.1 400"),
         ("enable-cors=true", "/|origin: https://b.test", "allow-origin: https://b.test|!allow-credentials"),
+        ("permanent-redirect=https://b.test/büro", "/", "1.1 301|location: https://b.test/büro"),
         ("permanent-redirect=https://b.test$request_uri", "/x?y", "1.1 301|location: https://b.test/x?y"),
         ("app-root=/app", "/", "1.1 302|/app\r"),
         (

@@ -100,7 +100,7 @@ fn path(args: &EventsArgs, namespace: &str) -> Result<String> {
     let follow = args.follow.then_some("true");
 
     let parameters = [
-        ("namespace", Some(namespace).filter(|_| !args.all_namespaces)),
+        ("namespace", (!args.all_namespaces).then_some(namespace)),
         ("kind", object.map(|(kind, _)| kind)),
         ("name", object.map(|(_, name)| name)),
         ("type", args.of_type.as_deref()),

@@ -175,7 +175,7 @@ impl Options {
     #[must_use]
     pub fn arguments(&self, services: &[String]) -> Vec<String> {
         let mut arguments: Vec<String> = ["--utc", "--no-pager", "--output=short-precise"].map(str::to_owned).into();
-        let time = |at: &Timestamp| at.to_zoned(TimeZone::UTC).strftime("%Y-%m-%d %H:%M:%S").to_string();
+        let time = |at: &Timestamp| at.to_zoned_datetime(TimeZone::UTC).strftime("%Y-%m-%d %H:%M:%S").to_string();
 
         if let Some(since) = &self.since {
             arguments.push(format!("--since={}", time(since)));

@@ -111,7 +111,7 @@ where
     F: Future<Output = hyper::Response<Body>> + Send + 'static,
 {
     let (from_client, to_client) = stream.into_split();
-    let (rewritten, to_server) = tokio::io::simplex(FRAME_MAX);
+    let (to_server, rewritten) = tokio_util::io::simplex::new(FRAME_MAX);
     let io = TokioIo::new(tokio::io::join(rewritten, to_client));
 
     let mut http = http2::Builder::new(TokioExecutor::new());

@@ -212,7 +212,7 @@ impl<'a> Exchange<'a> {
         };
 
         for (name, value) in self.check.headers.iter().filter(|(name, _)| !is_host(name)) {
-            request = request.header(name, value);
+            request = request.header(name, value.as_bytes());
         }
         Ok(request.body(Empty::new())?)
     }

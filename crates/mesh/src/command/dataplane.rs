@@ -82,8 +82,6 @@ pub(crate) fn run(
     chaos_hooks: Option<PathBuf>,
     packets: Option<OverlayMode>,
 ) -> Result<()> {
-    crate::install_crypto_provider();
-
     // Start a new session, so that signals for the terminal or the parent process do not reach the data plane.
     match nix::unistd::setsid() {
         Ok(_) => raise_priority(),

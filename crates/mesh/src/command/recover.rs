@@ -17,8 +17,6 @@ const INPUT_MAX: u64 = 1024;
 
 /// Finishes a recovery that was interrupted, or starts one.
 pub(crate) fn run(confirmed: bool, client_args: &ClientArgs) -> Result<()> {
-    crate::install_crypto_provider();
-
     let data_dir = &client_args.at.data_dir;
     let Recovered { name, revision, old } = match recover::resume(data_dir)? {
         Some(recovered) => {

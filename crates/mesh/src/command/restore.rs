@@ -18,8 +18,6 @@ use kubectl_mesh::command::image::spinner;
 
 /// Verifies the backup, prints a summary and writes the data directory.
 pub(crate) fn run(source: &SourceArgs, new_authorities: bool, output: Output, args: &NodeArgs) -> Result<()> {
-    crate::install_crypto_provider();
-
     let mut config = config::load(args)?;
     actors::boot::ip_family::adapt(&mut config, &[]);
 

@@ -141,8 +141,6 @@ async fn ensure_not_running(data_dir: &Path) -> Result<()> {
 }
 
 fn serve(config: Config, start_mode: StartMode, output: Output, reporter: &Reporter) -> Result<()> {
-    crate::install_crypto_provider();
-
     let runtime = super::daemon_runtime("mesh", None)?;
     let system = ActorSystem::open(&runtime)?;
     runtime.block_on(run(&system, config, start_mode, output, reporter))

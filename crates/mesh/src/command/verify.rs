@@ -13,8 +13,6 @@ use kubectl_mesh::command::image::spinner;
 
 /// Reads the whole backup and prints a summary.
 pub(crate) fn run(file: &Path, output: Output) -> Result<()> {
-    crate::install_crypto_provider();
-
     let length = file.metadata().with_context(|| file.display().to_string())?.len();
     // The file is read twice: once to verify it and once to load it.
     let total = length.saturating_mul(2);

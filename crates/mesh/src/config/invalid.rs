@@ -42,8 +42,8 @@ impl Invalid {
 
     /// Describes the failure to decode `sources`.
     pub(super) fn of_decoding(error: figment::Error, sources: &[Source], defaults: &Value) -> Self {
-        let mut path = error.path;
-        let mut kind = error.kind;
+        let mut path = error.path.clone();
+        let mut kind = error.kind.clone();
 
         // Serde takes the entries of a list for the fields of a section, and then blames an entry.
         let first_index = path.iter().position(|key| key.parse::<usize>().is_ok());

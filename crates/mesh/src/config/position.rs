@@ -23,7 +23,7 @@ pub(super) fn find(text: &str, path: &[String]) -> Option<Position> {
     let mut found = None;
     for key in path {
         let Some((line, child)) = enter(&node, key, &mut events) else { break };
-        let scalar = if let Event::Scalar(text, ..) = &child { Some(text.to_string()) } else { None };
+        let scalar = if let Event::Scalar { value, .. } = &child { Some(value.to_string()) } else { None };
         found = Some(Position { line, scalar });
         node = child;
     }
@@ -43,8 +43,9 @@ fn enter<'a>(
     let mut index = 0;
     loop {
         let (first, span) = events.next().filter(|(event, _)| !is_end(event))?;
-        let (is_match, value) = if matches!(parent, Event::MappingStart(..)) {
-            let is_match = matches!(&first, Event::Scalar(name, ..) if name == key || former_name(key) == Some(name));
+        let (is_match, value) = if matches!(parent, Event::MappingStart { .. }) {
+            let is_match =
+                matches!(&first, Event::Scalar { value: name, .. } if name == key || former_name(key) == Some(name));
             skip(&first, events);
             (is_match, events.next()?.0)
         } else {
@@ -70,15 +71,15 @@ fn skip<'a>(first: &Event<'a>, events: &mut impl Iterator<Item = (Event<'a>, Spa
 }
 
 fn is_start(event: &Event<'_>) -> bool {
-    matches!(event, Event::MappingStart(..) | Event::SequenceStart(..))
+    matches!(event, Event::MappingStart { .. } | Event::SequenceStart { .. })
 }
 
 fn is_end(event: &Event<'_>) -> bool {
-    matches!(event, Event::MappingEnd | Event::SequenceEnd)
+    matches!(event, Event::MappingEnd { .. } | Event::SequenceEnd { .. })
 }
 
 fn is_leaf(event: &Event<'_>) -> bool {
-    matches!(event, Event::Scalar(..) | Event::Alias(..))
+    matches!(event, Event::Scalar { .. } | Event::Alias { .. })
 }
 
 #[cfg(test)]

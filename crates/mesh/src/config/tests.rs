@@ -5,7 +5,6 @@ use super::*;
 fn load_with(file: &str, args: NodeArgs) -> Result<Config> {
     let mut loaded = None;
     // The jail's lock keeps out other tests that set `MESH_*` variables.
-    #[allow(clippy::result_large_err, reason = "the error type belongs to figment")]
     figment::Jail::expect_with(|jail| {
         jail.create_file("mesh.yaml", file)?;
         loaded = Some(load(&NodeArgs { config: Some("mesh.yaml".into()), ..args }));
@@ -192,7 +191,6 @@ fn errors_do_not_quote_a_token() {
 }
 
 #[test]
-#[allow(clippy::result_large_err, reason = "the error type belongs to figment")]
 fn errors_name_their_source() {
     let error =
         |args: NodeArgs| format!("{:#}", load(&NodeArgs { data_dir: Some("data".into()), ..args }).unwrap_err());
@@ -212,7 +210,6 @@ fn errors_name_their_source() {
 }
 
 #[test]
-#[allow(clippy::result_large_err, reason = "the error type belongs to figment")]
 fn reads_settings_from_variables_and_ignores_unrelated_ones() {
     figment::Jail::expect_with(|jail| {
         jail.set_env("MESH_DATA_DIR", "/somewhere");

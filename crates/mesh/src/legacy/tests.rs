@@ -52,7 +52,6 @@ fn parse(arguments: &str) -> Command {
 }
 
 /// Loads the settings of `mesh up` from a file, environment variables and flags.
-#[allow(clippy::result_large_err, reason = "the error type belongs to figment")]
 fn load(file: &str, variables: &[(&str, &str)], flags: &str) -> Result<Value, String> {
     let mut loaded = None;
     figment::Jail::expect_with(|jail| {

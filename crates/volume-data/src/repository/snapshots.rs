@@ -2,9 +2,9 @@
 
 use std::io;
 
-use jiff::Timestamp;
-use jiff::tz::TimeZone;
 use rayon::iter::{IntoParallelRefIterator, ParallelIterator};
+use rustic_core::jiff::Timestamp;
+use rustic_core::jiff::tz::TimeZone;
 use rustic_core::repofile::{SnapshotFile, SnapshotId};
 
 use super::Repository;

@@ -54,6 +54,9 @@ fn clippy(toolchain: Option<&Path>) -> Command {
     let bin = toolchain.join("bin");
     let mut command = without_package_variables(Command::new(bin.join("cargo-clippy")));
     command.arg("clippy").env("CARGO", bin.join("cargo")).env("RUSTC", bin.join("rustc"));
+
+    // Packages of Rust with these targets can lag behind the workspace's version.
+    command.arg("--ignore-rust-version");
     command
 }
 

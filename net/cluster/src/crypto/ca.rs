@@ -150,7 +150,8 @@ impl Ca {
             vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
 
         // Clients keep their copy of this certificate, so it must be usable even if the clock is wrong now.
-        set_validity_and_serial(&mut params, now.max(clock::EARLIEST.into()), CA_VALIDITY, BACKDATE)?;
+        let earliest = SystemTime::UNIX_EPOCH + clock::EARLIEST.as_duration().unsigned_abs();
+        set_validity_and_serial(&mut params, now.max(earliest), CA_VALIDITY, BACKDATE)?;
         params.not_before = SystemTime::UNIX_EPOCH.into();
 
         let certificate = params.self_signed(&key)?.der().clone();

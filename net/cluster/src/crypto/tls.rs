@@ -243,6 +243,7 @@ fn provider(cipher: Cipher, protocols: &[Protocol]) -> Arc<CryptoProvider> {
         Cipher::Aes => CipherSuite::TLS13_AES_256_GCM_SHA384,
     };
 
+    #[expect(deprecated, reason = "it lacks post-quantum key exchange, as the threat model says")]
     let mut provider = ring::default_provider();
 
     // `false` sorts first, and the sort is stable, so the other suites keep their order.

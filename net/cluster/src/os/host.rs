@@ -5,10 +5,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::os::fd::AsRawFd;
 
 use ipnet::IpNet;
-use netlink_sys::protocols::NETLINK_ROUTE;
 use netlink_sys::{Socket, SocketAddr};
 use nix::errno::Errno;
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
+use nix::libc::NETLINK_ROUTE;
 use nix::net::if_::{InterfaceFlags, if_nametoindex};
 use nix::sys::socket::{MsgFlags, SockaddrStorage, recv};
 use tokio::io::Interest;
@@ -92,7 +92,7 @@ impl AddressMonitor {
     /// # Errors
     /// If netlink is not available.
     pub fn open() -> io::Result<Self> {
-        let mut socket = Socket::new(NETLINK_ROUTE)?;
+        let socket = Socket::new(NETLINK_ROUTE)?;
         socket.bind(&SocketAddr::new(0, GROUPS))?;
         register_fd(socket, Interest::READABLE).map(Self)
     }

@@ -5,7 +5,9 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 
 use ipnet::{IpNet, Ipv4Net};
 use netlink_packet_route::AddressFamily;
-use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope, CacheInfo};
+use netlink_packet_route::address::{
+    AddressAttribute, AddressCacheInfo, AddressHeaderFlags, AddressMessage, AddressScope,
+};
 use netlink_packet_route::link::{InfoData, InfoKind, InfoVeth, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
 use netlink_packet_route::neighbour::{NeighbourAddress, NeighbourAttribute, NeighbourMessage, NeighbourState};
 use netlink_packet_route::route::{
@@ -37,7 +39,7 @@ impl Veth<'_> {
     pub(super) fn message(&self) -> LinkMessage {
         let mut peer_end = end(self.peer, self.mtu);
         peer_end.attributes.push(LinkAttribute::NetNsFd(self.namespace.as_raw_fd()));
-        let data = LinkInfo::Data(InfoData::Veth(InfoVeth::Peer(peer_end)));
+        let data = LinkInfo::Data(InfoData::Veth(vec![InfoVeth::Peer(peer_end)]));
 
         let mut local_end = end(self.local, self.mtu);
         local_end.attributes.push(LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Veth), data]));
@@ -82,7 +84,7 @@ pub(super) fn address(link: u32, address: IpAddr) -> AddressMessage {
     }
 
     // The address is unique, and duplicate address detection would make it unusable for a second.
-    message.header.flags = AddressHeaderFlags::Nodad;
+    message.header.flags = AddressHeaderFlags::NoDad;
     message.attributes = vec![AddressAttribute::Local(address), AddressAttribute::Address(address)];
     message
 }
@@ -105,7 +107,7 @@ pub(super) fn broadcast_route(address: Ipv4Addr) -> RouteMessage {
 /// An address that the kernel never chooses as a source by itself, unless it has no other.
 pub(super) fn deprecated_address(link: u32, own: IpAddr) -> AddressMessage {
     // The preferred lifetime stays zero, which deprecates the address. The valid lifetime is infinite.
-    let mut lifetimes = CacheInfo::default();
+    let mut lifetimes = AddressCacheInfo::default();
     lifetimes.ifa_valid = u32::MAX;
 
     let mut message = address(link, own);
@@ -228,7 +230,7 @@ fn route_to(to: IpNet) -> RouteMessage {
     message.header.address_family = family(to.addr());
     message.header.destination_prefix_length = to.prefix_len();
     message.header.table = RouteHeader::RT_TABLE_MAIN;
-    message.header.scope = RouteScope::NoWhere;
+    message.header.scope = RouteScope::Nowhere;
     if to.prefix_len() > 0 {
         message.attributes.push(RouteAttribute::Destination(route_address(to.network())));
     }

@@ -6,9 +6,9 @@ use ipnet::IpNet;
 use net_cluster::socket::udp::register_fd;
 use netlink_packet_core::{NetlinkMessage, NetlinkPayload};
 use netlink_packet_route::RouteNetlinkMessage as Message;
-use netlink_sys::protocols::NETLINK_ROUTE;
 use netlink_sys::{Socket, SocketAddr};
 use nix::errno::Errno;
+use nix::libc::NETLINK_ROUTE;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
@@ -23,9 +23,9 @@ pub(crate) struct RouteMonitor(AsyncFd<Socket>);
 impl RouteMonitor {
     /// Subscribes in the calling thread's network namespace. Must run within a tokio runtime.
     pub(crate) fn open() -> io::Result<Self> {
-        let mut socket = Socket::new(NETLINK_ROUTE)?;
+        let socket = Socket::new(NETLINK_ROUTE)?;
         socket.bind(&SocketAddr::new(0, GROUPS))?;
-        socket.set_non_blocking(true)?;
+        socket.set_nonblocking(true)?;
         register_fd(socket, Interest::READABLE).map(Self)
     }
 

@@ -134,9 +134,9 @@ fn array<const N: usize>(packet: &[u8], at: usize) -> [u8; N] {
 
 /// Returns the unfolded sum of 16-bit words. An odd last byte is padded with zero.
 pub(crate) fn sum(bytes: &[u8]) -> u32 {
-    let pairs = bytes.chunks_exact(2);
-    let odd = pairs.remainder().first().map_or(0, |last| u32::from(*last) << 8);
-    pairs.map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]]))).sum::<u32>() + odd
+    let (pairs, rest) = bytes.as_chunks::<2>();
+    let odd = rest.first().map_or(0, |last| u32::from(*last) << 8);
+    pairs.iter().map(|pair| u32::from(u16::from_be_bytes(*pair))).sum::<u32>() + odd
 }
 
 /// Folds a sum into a checksum.

@@ -30,7 +30,7 @@ pub(crate) struct Change {
 /// Returns the changes in a datagram that concern Mesh.
 pub(crate) fn parse(mut datagram: &[u8]) -> impl Iterator<Item = Change> {
     let messages = std::iter::from_fn(move || {
-        let message = NetlinkBuffer::new_checked(datagram).ok()?;
+        let message = NetlinkBuffer::new(datagram).ok()?;
         // Messages are aligned to four bytes.
         datagram = datagram.get((message.length() as usize).next_multiple_of(4)..).unwrap_or_default();
         Some(message)
@@ -75,6 +75,6 @@ fn part(kind: u8, payload: &[u8]) -> Option<Part> {
 
 /// Returns the value of a string attribute.
 fn name(attributes: &[u8], kind: u16) -> Option<String> {
-    let attribute = NlasIterator::new(attributes).map_while(Result::ok).find(|attribute| attribute.kind() == kind)?;
+    let attribute = NlasIterator::new(attributes).ok()?.find(|attribute| attribute.kind_bare() == kind)?;
     String::from_utf8(attribute.value().strip_suffix(&[0])?.to_vec()).ok()
 }

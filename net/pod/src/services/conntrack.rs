@@ -14,8 +14,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
 use message::{Reply, TcpPhase};
-use netlink_sys::protocols::NETLINK_NETFILTER;
 use netlink_sys::{Socket, SocketAddr as NetlinkAddr};
+use nix::libc::NETLINK_NETFILTER;
 
 pub use self::challenge::challenge;
 pub use self::message::Flow;
@@ -63,7 +63,7 @@ impl Conntrack {
     /// # Errors
     /// Fails on a socket error.
     pub fn open() -> io::Result<Self> {
-        let mut socket = Socket::new(NETLINK_NETFILTER)?;
+        let socket = Socket::new(NETLINK_NETFILTER)?;
         socket.bind_auto()?;
         socket.connect(&NetlinkAddr::new(0, 0))?;
         Ok(Self { socket, sequence: 0 })

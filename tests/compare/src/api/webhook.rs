@@ -26,7 +26,7 @@ impl Webhook {
     pub(crate) fn start() -> Result<Self> {
         let identity = rcgen::generate_simple_self_signed([Ipv4Addr::LOCALHOST.to_string()])?;
         let key = PrivateKeyDer::Pkcs8(identity.signing_key.serialize_der().into());
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(tls_compat::ring_provider());
         let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
         let config = Arc::new(config.with_no_client_auth().with_single_cert(vec![identity.cert.der().clone()], key)?);
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;

@@ -110,7 +110,7 @@ fn records(host: &str, www: &Name) -> Vec<RData> {
             RData::MX(MX::new(10, www.clone())),
             RData::PTR(PTR(www.clone())),
             RData::SRV(SRV::new(1, 1, 443, www.clone())),
-            RData::TXT(TXT::new(vec!["text".to_owned()])),
+            RData::TXT(TXT::try_from("text".to_owned()).expect("the text is short")),
         ],
     }
 }

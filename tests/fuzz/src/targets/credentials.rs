@@ -29,7 +29,7 @@ pub(super) const CERTIFICATE: Target = Target {
 fn verifier() -> &'static Verifier {
     static VERIFIER: OnceLock<Verifier> = OnceLock::new();
     VERIFIER.get_or_init(|| {
-        let pem = KeyPair::generate().expect("a key").serialize_pem();
+        let pem = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key").serialize_pem();
         let signer = Signer::from_pem(&pem, "https://mesh.test").expect("a signer");
         signer.verifier(&[], &["api"]).expect("a verifier")
     })

@@ -88,7 +88,8 @@ impl<'a> SecretFiles<'a> {
 
 fn check_connection(connection: &Connection) -> Result<(), String> {
     connection.url.parse::<http::Uri>().map_err(|error| format!("server: {error}"))?;
-    http::HeaderValue::from_str(&connection.authorization).map_err(|_| "token: must be one line of text")?;
+    http::HeaderValue::from_bytes(connection.authorization.as_bytes())
+        .map_err(|_| "token: must be one line of text")?;
     FrontProxy::from_pem(&connection.certificate, &connection.key).map(drop)
 }
 

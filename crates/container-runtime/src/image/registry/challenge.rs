@@ -113,7 +113,7 @@ mod tests {
             ("=\"\\", None),
             ("", None),
         ] {
-            let headers = HeaderMap::from_iter([(header::WWW_AUTHENTICATE, text.parse().unwrap())]);
+            let headers = HeaderMap::from_iter([(header::WWW_AUTHENTICATE, text.as_bytes().try_into().unwrap())]);
             assert_eq!(choose(&headers), expected, "{text}");
         }
     }

@@ -237,7 +237,7 @@ fn headers(table: &dyn TableLike) -> Result<Vec<(HeaderName, HeaderValue)>, Host
     for (name, values) in entries.iter() {
         let name = HeaderName::try_from(name).map_err(|_| HostsError::HeaderName(name.to_owned()))?;
         for text in texts(values) {
-            let value = HeaderValue::try_from(text).map_err(|_| HostsError::HeaderValue(name.clone()))?;
+            let value = HeaderValue::try_from(text.as_bytes()).map_err(|_| HostsError::HeaderValue(name.clone()))?;
             headers.push((name.clone(), value));
         }
     }

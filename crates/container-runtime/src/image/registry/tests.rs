@@ -57,8 +57,11 @@ async fn serve_with(tls: Option<TlsAcceptor>, script: impl Fn(&str, usize) -> St
 fn self_signed() -> Option<TlsAcceptor> {
     let identity = rcgen::generate_simple_self_signed(["a.test".into()]).unwrap();
     let key = identity.signing_key.serialize_der().try_into().unwrap();
-    let config =
-        rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(vec![identity.cert.der().clone()], key);
+    let config = rustls::ServerConfig::builder_with_provider(tls_compat::provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![identity.cert.der().clone()], key);
     Some(Arc::new(config.unwrap()).into())
 }
 

@@ -36,7 +36,7 @@ impl<'a> Passage<'a> {
         let mut listed = step.cors.iter().flat_map(|policy| &policy.origins);
         if let Some(allowed) = listed.find(|allowed| *allowed == "*" || origin.is_some_and(|origin| origin == *allowed))
         {
-            return Ok(allowed.try_into().ok());
+            return Ok(allowed.as_bytes().try_into().ok());
         }
 
         let Some(origin) = origin else { return Ok(None) };

@@ -121,7 +121,10 @@ async fn an_address_strategy_believes_only_trusted_proxies() {
 async fn start_tls(name: &str) -> (SocketAddr, String) {
     let identity = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
     let key = identity.signing_key.serialize_der().try_into().unwrap();
-    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let config = rustls::ServerConfig::builder_with_provider(tls_compat::provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth();
     let config = config.with_single_cert(vec![identity.cert.der().clone()], key).unwrap();
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
 

@@ -153,8 +153,8 @@ fn standard_verifier_accepts_client_only_while_valid() {
     let issued = api.issue(&client("admin", &["system:masters"]), now(), YEAR).unwrap();
     let mut roots = RootCertStore::empty();
     roots.add(api.certificate().to_vec().into()).unwrap();
-    let provider = rustls::crypto::ring::default_provider().into();
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build().unwrap();
+    #[expect(deprecated, reason = "any provider will do")]
+    let verifier = WebPkiClientVerifier::builder(roots.into()).build().unwrap();
     let at = |time: SystemTime| {
         let time = UnixTime::since_unix_epoch(time.duration_since(SystemTime::UNIX_EPOCH).unwrap());
         verifier.verify_client_cert(&issued.certificate.clone().into(), &[], time).is_ok()

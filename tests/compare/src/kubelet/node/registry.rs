@@ -108,7 +108,8 @@ impl Registry {
 
     /// Stores a blob, and returns its descriptor.
     fn add_blob(&self, kind: &str, content: &[u8]) -> Value {
-        let digest = format!("sha256:{:x}", Sha256::digest(content));
+        let hash: String = Sha256::digest(content).iter().map(|byte| format!("{byte:02x}")).collect();
+        let digest = format!("sha256:{hash}");
         let media_type = format!("{OCI}.{kind}");
         let descriptor = json!({"mediaType": media_type, "digest": digest, "size": content.len()});
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
-use serde::de::IgnoredAny;
+use serde::de::{Error as _, IgnoredAny};
+use serde::{Deserialize, Deserializer};
 
 pub(super) type UnknownKeys = BTreeMap<String, IgnoredAny>;
 
@@ -47,7 +47,14 @@ pub(super) struct TlsEntry {
     pub(super) ca_file: Option<String>,
     pub(super) cert_file: Option<String>,
     pub(super) key_file: Option<String>,
+    #[serde(default, deserialize_with = "plain_or_quoted")]
     pub(super) insecure_skip_verify: Option<bool>,
     #[serde(flatten)]
     pub(super) unknown: UnknownKeys,
+}
+
+/// Reads a Boolean that a template may have put in quotes.
+fn plain_or_quoted<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<bool>, D::Error> {
+    let text = Option::<String>::deserialize(deserializer)?;
+    text.map(|text| serde_saphyr::from_str(&text).map_err(D::Error::custom)).transpose()
 }

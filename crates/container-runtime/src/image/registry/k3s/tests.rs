@@ -82,6 +82,15 @@ fn wildcards_apply_without_a_specific_entry() {
 }
 
 #[test]
+fn a_boolean_may_be_quoted() {
+    let rows = [("true", " unverified"), ("'true'", " unverified"), ("yes", " unverified"), ("'false'", ""), ("~", "")];
+    for (value, suffix) in rows {
+        let file = format!("configs: {{own.test: {{tls: {{insecure_skip_verify: {value}}}}}}}");
+        check(&file, "own.test/app", &[&format!("https://own.test/v2{suffix}")]);
+    }
+}
+
+#[test]
 fn reads_each_form_of_credentials() {
     let cases = [
         ("docker.io", "username: 007, password: 1.50", " 007:1.50"),
