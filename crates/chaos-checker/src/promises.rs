@@ -1,4 +1,4 @@
-//! The promises of the manual that a run checks. `docs/operate/chaos.md` has the same table.
+//! The promises of the manual that a run checks. `docs/internals/chaos.md` has the same table.
 
 use std::fmt;
 
@@ -165,9 +165,10 @@ mod tests {
 
     #[test]
     fn manual_lists_every_promise_with_its_page() {
-        let manual = include_str!("../../../docs/operate/chaos.md");
+        let manual = include_str!("../../../docs/internals/chaos.md");
         for Promise { name, text, page } in Promise::ALL {
-            let row = format!("| [`{name}`]({}) | {text}", page.replace("docs/", "../"));
+            let link = page.replace("docs/internals/", "").replace("docs/", "../");
+            let row = format!("| [`{name}`]({link}) | {text}");
             assert!(manual.contains(&row), "{row}");
         }
     }

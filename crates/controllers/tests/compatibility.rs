@@ -21,8 +21,8 @@ const GATES: &str = "gates: ";
 const LISTED: &str = "- Controllers: ";
 
 fn page() -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/api-coverage.md");
-    fs::read_to_string(path).expect("docs/reference/api-coverage.md")
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals/api-coverage.md");
+    fs::read_to_string(path).expect("docs/internals/api-coverage.md")
 }
 
 /// Returns the table's rows as cells.

@@ -55,7 +55,7 @@ const MISSING: &[(&str, &str)] = &[("ComponentFlagz", "/flagz"), ("ComponentStat
 
 /// Returns the page's supported and missing gates.
 fn documented() -> Result<(String, String)> {
-    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/api-coverage.md"))?;
+    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals/api-coverage.md"))?;
     let rows = page.lines().filter(|line| line.starts_with("| gates: "));
     let cells: Vec<Vec<&str>> = rows.map(|row| row.split('|').collect()).collect();
     let column = |at: usize| cells.iter().filter_map(|row| row.get(at).copied()).collect::<String>();

@@ -123,8 +123,8 @@ fn explain(kubectl: &Kubectl) -> Result<()> {
 
 /// Returns the commands on the API coverage page, each with its status.
 fn documented() -> Vec<(String, String)> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/api-coverage.md");
-    let text = fs::read_to_string(path).expect("docs/reference/api-coverage.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/internals/api-coverage.md");
+    let text = fs::read_to_string(path).expect("docs/internals/api-coverage.md");
     let rows = text.lines().filter_map(|line| line.strip_prefix("| `kubectl "));
     rows.filter_map(|row| row.split_once("` | ")).map(|(one, two)| (one.into(), two.into())).collect()
 }

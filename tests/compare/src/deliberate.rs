@@ -19,8 +19,8 @@ use crate::files::{Workspace, read_text, read_yaml};
 
 const RULES_FILE: &str = "deliberate.yaml";
 
-/// The page and the directory in which the manual lists differences.
-const MANUAL_PAGE: &str = "docs/differences.md";
+/// The pages and the directory in which the manual lists differences.
+const MANUAL_PAGES: &[&str] = &["docs/differences.md", "docs/internals/differences.md"];
 const MANUAL_DIRECTORY: &str = "docs/networking";
 
 #[derive(Clone, Debug, Deserialize)]
@@ -75,7 +75,10 @@ impl Deliberate {
     pub(crate) fn load(workspace: &Workspace, suite: &str) -> Result<Self> {
         let rules: Vec<Rule> = read_yaml(&workspace.data(suite).join(RULES_FILE))?;
 
-        let mut manual = read_text(&workspace.root.join(MANUAL_PAGE))?;
+        let mut manual = String::new();
+        for page in MANUAL_PAGES {
+            manual += &read_text(&workspace.root.join(page))?;
+        }
         for page in workspace.root.join(MANUAL_DIRECTORY).read_dir()? {
             manual += &read_text(&page?.path())?;
         }
@@ -83,7 +86,7 @@ impl Deliberate {
         for Rule { quote, .. } in &rules {
             ensure!(
                 manual.contains(quote),
-                "{suite}/{RULES_FILE} quotes {quote:?}, which is not in {MANUAL_PAGE} or {MANUAL_DIRECTORY}"
+                "{suite}/{RULES_FILE} quotes {quote:?}, which is not in {MANUAL_PAGES:?} or {MANUAL_DIRECTORY}"
             );
         }
         Ok(Self(rules))

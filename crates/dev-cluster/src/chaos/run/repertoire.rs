@@ -466,7 +466,7 @@ mod tests {
 
     #[test]
     fn manual_lists_every_fault() {
-        let manual = include_str!("../../../../../docs/operate/chaos.md");
+        let manual = include_str!("../../../../../docs/internals/chaos.md");
         for name in names() {
             assert!(manual.contains(&format!("`{name}`")), "{name}");
         }
