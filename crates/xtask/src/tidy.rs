@@ -7,6 +7,7 @@
 mod citations;
 mod cycles;
 mod layers;
+mod manual;
 mod paths;
 mod sources;
 mod unused;
@@ -66,7 +67,8 @@ pub(crate) fn run(workspace: &Workspace) -> Result<()> {
     let sources = sources::read(&workspace.root)?;
     let mut errors = 0;
 
-    let groups = [layers::RULES, unused::RULES, sources::RULES, paths::RULES, cycles::RULES, citations::RULES];
+    let groups =
+        [layers::RULES, unused::RULES, sources::RULES, paths::RULES, cycles::RULES, citations::RULES, manual::RULES];
     for rule in groups.into_iter().flatten() {
         let found = (rule.find)(workspace, &sources);
         if found.is_empty() {

@@ -1,6 +1,7 @@
 //! `cargo xtask verify`, the read-only checks that CI runs, and `cargo xtask fix`, which applies automatic fixes.
 
 mod client;
+mod scripts;
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -25,8 +26,8 @@ const CHECKS: &[Step] = &[
     Step { name: "tidy", run: || tidy::run(&Workspace::load()?) },
     Step { name: "codegen", run: || codegen::check(&Workspace::load()?) },
     Step { name: "format", run: || run(&mut cargo(&["fmt", "--all", "--check"])) },
-    Step { name: "shell", run: shellcheck },
-    Step { name: "python", run: ruff },
+    Step { name: "shell", run: scripts::shellcheck },
+    Step { name: "python", run: scripts::ruff },
     Step { name: "yaml", run: yamllint },
     Step { name: "workflows", run: actionlint },
     Step { name: "javascript", run: javascript },
@@ -48,57 +49,6 @@ const CLIPPY: &[&str] = &["clippy", "--workspace", "--all-targets", "--locked", 
 
 /// How `cargo clippy` passes `-D warnings` to its driver.
 const CLIPPY_ARGS: &str = "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__";
-
-/// The shell scripts that are linted.
-const SCRIPTS: &[&str] = &[
-    "crates/mesh/src/command/upgrade/install.sh",
-    "crates/testkit/src/ledger.sh",
-    "crates/xtask/src/vm/arm64/init.sh",
-    "crates/xtask/src/vm/arm64/scenario.sh",
-    "crates/xtask/src/vm/arm64/unpack.sh",
-    "crates/xtask/src/vm/install.sh",
-    "crates/xtask/src/vm/configure.sh",
-    "crates/xtask/src/vm/extend.sh",
-    "crates/xtask/src/vm/iscsi.sh",
-    "crates/xtask/src/vm/selinux.sh",
-    "packaging/docker/node.sh",
-    "packaging/install.sh",
-    "tests/cluster/tests/import/upstream.sh",
-    "tests/compare/data/common.sh",
-    "tests/compare/data/controllers/node.sh",
-    "tests/compare/data/controllers/reference.sh",
-    "tests/compare/data/dns/node.sh",
-    "tests/compare/data/guards/node.sh",
-    "tests/compare/data/ingress/node.sh",
-    "tests/compare/data/kubelet/host.sh",
-    "tests/compare/data/kubelet/node.sh",
-    "tests/compare/data/services/cluster.sh",
-    "tests/compare/data/services/node.sh",
-    "tests/compare/data/services/routes.sh",
-    "tests/compare/data/kubelet/registry.sh",
-    "tests/compare/data/kubelet/scenario.sh",
-    "tests/compare/data/kubelet/scenarios/disk-failed-pulls.sh",
-    "tests/compare/data/kubelet/scenarios/disk-garbage.sh",
-    "tests/compare/data/kubelet/scenarios/disk-inodes.sh",
-    "tests/compare/data/kubelet/scenarios/disk-runaway.sh",
-    "tests/compare/data/kubelet/scenarios/disk-separate.sh",
-    "tests/compare/data/kubelet/scenarios/disk-writer.sh",
-    "tests/compare/data/kubelet/scenarios/memory.sh",
-    "tests/compare/data/kubelet/scenarios/plugins.sh",
-    "tests/compare/data/kubelet/scenarios/streams.sh",
-];
-
-/// The Python files that are linted. They are tests, so they get no type check.
-const PYTHON_FILES: &[&str] = &[
-    "tests/cluster/tests/dev/name_server.py",
-    "tests/cluster/tests/package/installer.py",
-    "tests/cluster/tests/ui/failover.py",
-    "tests/cluster/tests/ui/fake_cluster.py",
-    "tests/cluster/tests/ui/incident.py",
-    "tests/cluster/tests/ui/large_map.py",
-    "tests/cluster/tests/ui/sign_in.py",
-    "tests/cluster/tests/ui/summaries.py",
-];
 
 /// The dashboard's modules. Those that contain [`CHECKED`] are linted and type-checked.
 const DASHBOARD: &str = "crates/dashboard/ui";
@@ -144,22 +94,6 @@ fn run_steps(steps: &[Step]) -> Result<()> {
 
     ensure!(failed.is_empty(), "failed: {} (`cargo xtask fix` fixes the format)", failed.join(", "));
     Ok(())
-}
-
-fn shellcheck() -> Result<()> {
-    if find("shellcheck").is_none() {
-        return prerequisites::skip("the shell check needs shellcheck");
-    }
-
-    run(Command::new("shellcheck").args(SCRIPTS).current_dir(Workspace::load()?.root))
-}
-
-fn ruff() -> Result<()> {
-    if find("ruff").is_none() {
-        return prerequisites::skip("the Python check needs ruff");
-    }
-
-    run(Command::new("ruff").args(["check", "--no-cache"]).args(PYTHON_FILES).current_dir(crate::workspace::root()?))
 }
 
 fn yamllint() -> Result<()> {
