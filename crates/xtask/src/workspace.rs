@@ -60,6 +60,8 @@ pub(crate) struct Dependency {
 pub(crate) struct DependencyKind {
     /// `None` for a normal dependency.
     pub kind: Option<String>,
+    /// The platforms that it is limited to, as a `cfg` expression.
+    pub target: Option<String>,
 }
 
 #[derive(Deserialize)]

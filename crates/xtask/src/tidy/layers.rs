@@ -193,8 +193,16 @@ enum Kinds {
     All,
 }
 
+fn is_only_wasm(cfg: &str) -> bool {
+    cfg.starts_with("cfg(all(") && cfg.contains("wasm") && !cfg.contains("not(")
+}
+
 fn direct<'a>(workspace: &'a Workspace, id: &str, kinds: Kinds) -> impl Iterator<Item = &'a str> {
-    let counts = move |one: &&Dependency| kinds == Kinds::All || one.dep_kinds.iter().any(|kind| kind.kind.is_none());
+    let counts = move |one: &&Dependency| {
+        // Mesh is never built for WebAssembly, where getrandom depends on tokio.
+        let mut native = one.dep_kinds.iter().filter(|kind| !kind.target.as_ref().is_some_and(|cfg| is_only_wasm(cfg)));
+        native.any(|kind| kinds == Kinds::All || kind.kind.is_none())
+    };
     let node = workspace.nodes.get(id);
     node.into_iter().flat_map(|node| &node.deps).filter(counts).map(|one| one.pkg.as_str())
 }
