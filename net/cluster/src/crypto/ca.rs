@@ -84,8 +84,11 @@ pub enum CaError {
     #[error("the certificate request is malformed or not signed by its own key")]
     Request(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// A name is not valid in a certificate.
-    #[error("{0:?} is not a valid name in a certificate: use printable ASCII without spaces")]
+    #[error("{0:?} is not a valid name in a certificate: it is empty, too long or has a control character")]
     Name(String),
+    /// A host name cannot be a subject alternative name.
+    #[error("{0:?} is not a valid host name in a certificate: use printable ASCII without spaces")]
+    Host(String),
     /// The certificate would have too many groups.
     #[error("a certificate can have at most {GROUPS_LIMIT} groups, got {0}: bind roles to fewer groups")]
     Groups(usize),

@@ -120,13 +120,13 @@ impl San {
 }
 
 fn ascii(name: &str) -> Result<Ia5String, CaError> {
-    Ia5String::from_str(checked(name)?).map_err(|_| CaError::Name(name.into()))
+    let is_printable = checked(name)?.bytes().all(|byte| byte.is_ascii_graphic());
+    Ia5String::from_str(name).ok().filter(|_| is_printable).ok_or_else(|| CaError::Host(name.into()))
 }
 
-/// Returns the name if a certificate may contain it: printable ASCII without spaces, neither empty nor too long.
+/// Returns the name if a certificate may contain it. As in Kubernetes, users and groups can have spaces and any letters.
 fn checked(name: &str) -> Result<&str, CaError> {
-    let printable = name.bytes().all(|byte| byte.is_ascii_graphic());
-    if name.is_empty() || name.len() > NAME_LIMIT || !printable {
+    if name.trim().is_empty() || name.len() > NAME_LIMIT || name.contains(char::is_control) {
         return Err(CaError::Name(name.chars().take(NAME_LIMIT).collect()));
     }
     Ok(name)

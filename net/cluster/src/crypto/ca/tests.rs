@@ -84,11 +84,23 @@ fn ca_rejects_profiles_of_other_cas() {
 #[test]
 fn rejects_invalid_names() {
     let api = ca(CaKind::Api);
-    for user in ["", "a b", "ümlaut", "line\nbreak", &"x".repeat(300)] {
+    for user in ["", " ", "line\nbreak", &"x".repeat(300)] {
         assert!(matches!(api.issue(&client(user, &[]), now(), YEAR), Err(CaError::Name(_))), "{user:?}");
     }
     assert!(matches!(api.issue(&client("x", &["a"; 65]), now(), YEAR), Err(CaError::Groups(65))));
-    assert!(matches!(api.issue(&client("x", &["a", "b c"]), now(), YEAR), Err(CaError::Name(_))));
+    assert!(matches!(api.issue(&client("x", &["a", "b\0"]), now(), YEAR), Err(CaError::Name(_))));
+}
+
+#[test]
+fn users_and_groups_may_have_spaces_and_any_letters() {
+    let api = ca(CaKind::Api);
+    for groups in [&["Internet Widgits Pty Ltd"][..], &["Domain Admins", "张伟"]] {
+        let issued = api.issue(&client("José Müller", groups), now(), YEAR).unwrap();
+        let (_, parsed) = x509_parser::parse_x509_certificate(&issued.certificate).unwrap();
+
+        let names: Vec<&str> = parsed.subject().iter_attributes().map(|name| name.as_str().unwrap()).collect();
+        assert_eq!(names, [&["José Müller"], groups].concat());
+    }
 }
 
 #[test]
