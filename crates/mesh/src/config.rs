@@ -18,6 +18,7 @@ use api_json::Value;
 use cli_common::text::printable;
 use figment::Figment;
 use figment::providers::Serialized;
+use node_base::config::join::SecretText;
 use node_base::data_dir::state::MachineState;
 
 use self::invalid::Invalid;
@@ -40,7 +41,8 @@ pub(crate) fn load(args: &NodeArgs) -> Result<Config> {
     sources.push(Source::environment(&defaults)?);
     sources.push(Source::flags(args)?);
 
-    let config = decode(&sources, &defaults)?;
+    let mut config = decode(&sources, &defaults)?;
+    validate_join(&mut config, &sources)?;
     validate(&config, &sources)?;
     Ok(config)
 }
@@ -55,6 +57,38 @@ fn decode(sources: &[Source], defaults: &Value) -> Result<Config> {
     figment.extract().map_err(|error| anyhow!(Invalid::of_decoding(error, sources, defaults).located(sources)))
 }
 
+/// Rejects unusable join settings on a new machine. A member starts without them, because operators scrub the token.
+fn validate_join(config: &mut Config, sources: &[Source]) -> Result<()> {
+    let is_in_file = sources.iter().any(|source| source.position(&["joinToken".to_owned()]).is_some());
+
+    let invalid = match config.check_join() {
+        Err(error) => Invalid::value(error.field, &error.value, error.remedy),
+        // With a template whose variables were not set, every machine would create a cluster of its own.
+        Ok(()) if is_in_file && config.parse_join_token()?.is_none() => Invalid::value(
+            "joinToken",
+            "an empty value",
+            "fill it in, or remove it to create a cluster on this machine",
+        ),
+        Ok(()) => return Ok(()),
+    };
+
+    let problem = invalid.located(sources);
+    if !is_member(config) {
+        bail!(problem);
+    }
+
+    eprintln!("warning: {}", printable(&problem));
+    eprintln!("This machine is already a member, so it starts without joinToken and joinAddresses.");
+    config.join_token = SecretText::default();
+    config.join_addresses.clear();
+    Ok(())
+}
+
+/// A member whose disk is missing counts too. It fails later, with the more important message.
+fn is_member(config: &Config) -> bool {
+    matches!(MachineState::read(&config.data_dir), Ok(MachineState::Member | MachineState::DataMissing(_)))
+}
+
 fn validate(config: &Config, sources: &[Source]) -> Result<()> {
     config
         .check()
@@ -66,8 +100,8 @@ fn validate(config: &Config, sources: &[Source]) -> Result<()> {
     let Some(first) = problems.first() else { return Ok(()) };
 
     // A member may have joined with these settings under an earlier release. If an upgrade kept it from starting, the
-    // cluster could lose its quorum. A member whose disk is missing fails later, with the more important message.
-    if !matches!(MachineState::read(&config.data_dir), Ok(MachineState::Member | MachineState::DataMissing(_))) {
+    // cluster could lose its quorum.
+    if !is_member(config) {
         bail!(first.located(sources));
     }
     for problem in problems {

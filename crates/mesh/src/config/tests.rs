@@ -158,6 +158,21 @@ fn member_starts_with_settings_that_an_earlier_release_accepted() {
     assert_eq!(registration::problems(&load().unwrap()).len(), 4);
 }
 
+#[test]
+fn a_missing_token_stops_a_new_machine_but_not_a_member() {
+    let files =
+        ["joinAddresses: [a, b]", "joinToken: REDACTED\njoinAddresses: [a, b]", "joinToken: ''\njoinAddresses: []"];
+    for file in files {
+        let dir = tempfile::tempdir().unwrap();
+        let load = || load_with(file, NodeArgs { data_dir: Some(dir.path().into()), ..NodeArgs::default() });
+        assert!(load().unwrap_err().to_string().contains("joinToken"), "{file}");
+
+        std::fs::write(dir.path().join("member.json"), "{}").unwrap();
+        let config = load().unwrap();
+        assert!(config.parse_join_token().unwrap().is_none() && config.join_addresses.is_empty(), "{file}");
+    }
+}
+
 /// Gives every setting every kind of value, so that a new setting cannot bring back the names of Rust types.
 #[test]
 fn every_error_has_a_line_and_no_jargon() {

@@ -57,7 +57,11 @@ impl Config {
         Err(ConfigError { field: "joinToken", value: "the value".into(), remedy })
     }
 
-    pub(super) fn check_join(&self) -> Result<(), ConfigError> {
+    /// Validates `joinToken` and `joinAddresses`.
+    ///
+    /// # Errors
+    /// Returns the first invalid setting.
+    pub fn check_join(&self) -> Result<(), ConfigError> {
         let addresses = &self.join_addresses;
         let invalid = |value: String, remedy| Err(ConfigError { field: "joinAddresses", value, remedy });
 
@@ -74,7 +78,7 @@ impl Config {
 
         match self.parse_join_token()? {
             None if !addresses.is_empty() => {
-                let remedy = "joinAddresses needs a token; generate one with `mesh token generate`";
+                let remedy = "joinAddresses needs a token from `mesh token generate` or `mesh token create`";
                 Err(ConfigError { field: "joinToken", value: "an empty value".into(), remedy })
             }
             Some(JoinToken::Bootstrap(_)) if addresses.len() < SEEDS_MIN => invalid(
