@@ -85,7 +85,8 @@ fn summary(restore: &Restore, new_authorities: bool, is_drill: bool) -> String {
     let credentials = if new_authorities {
         "New CAs and keys are created: every existing kubeconfig, ServiceAccount token and join token becomes INVALID."
     } else {
-        "Kubeconfigs, ServiceAccount tokens and join tokens stay valid."
+        "Kubeconfigs, ServiceAccount tokens and join tokens stay valid, INCLUDING those that were revoked after the \
+         backup. Revoke them again, or restore with --rotate-ca."
     };
     format!(
         "Restoring cluster {} as it was {} ago, at revision {} (taken on node {}, mesh {}).\n- Later writes \
