@@ -2,7 +2,9 @@
 
 mod disk;
 mod traffic;
+mod writeback;
 
+use std::path::PathBuf;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -14,6 +16,7 @@ use testkit::host::packages;
 use self::disk::{DiskMeter, DiskUsage};
 pub(crate) use self::disk::{NEEDED, bytes_written};
 use self::traffic::TrafficMeter;
+pub(crate) use self::writeback::with_default_writeback;
 use crate::lab::Lab;
 use crate::row::Measurement;
 use crate::sandbox::{self, SandboxExt, node_name};
@@ -26,7 +29,7 @@ const HOME_AND_CLOUD_NODES: usize = 4;
 const SEVEN_SITES: &str = "public,home,home,home,home,home,home";
 const WORKER: usize = 8;
 
-/// Time for paths to be found, and for the kernel to write back the files of the start.
+/// Time for paths to be found, and for the work of the start to end.
 pub(crate) const SETTLE: Duration = Duration::from_secs(90);
 
 pub(crate) const SECONDS_PER_DAY: f64 = 86_400.0;
@@ -96,10 +99,12 @@ fn measure_node(lab: &Lab, sandbox: &Sandbox, node: usize, role: &str) -> Result
 fn measure_home(lab: &Lab, sandbox: &Sandbox) -> Result<HomeResults> {
     idle(SETTLE);
 
-    let mut disks = Vec::new();
-    for node in 1..=sandbox.count_nodes()? {
-        disks.push(DiskMeter::start(&sandbox.data_dir(&node_name(node)))?);
-    }
+    let dirs: Vec<PathBuf> = (1..=sandbox.count_nodes()?).map(|node| sandbox.data_dir(&node_name(node))).collect();
+    with_default_writeback(&dirs, || measure_settled_home(lab, sandbox, &dirs))
+}
+
+fn measure_settled_home(lab: &Lab, sandbox: &Sandbox, dirs: &[PathBuf]) -> Result<HomeResults> {
+    let disks: Vec<DiskMeter> = dirs.iter().map(|dir| DiskMeter::start(dir)).collect::<Result<_>>()?;
     let traffic = TrafficMeter::start(sandbox, 1)?;
     let started = Instant::now();
 

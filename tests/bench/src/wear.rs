@@ -1,5 +1,6 @@
 //! Measures what quiet workloads write to the disks of three voters, each of which has an ext4 file system of its own.
 
+use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Result, ensure};
@@ -8,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::lab::Lab;
-use crate::quiet::{self, SECONDS_PER_DAY, SETTLE, bytes_written};
+use crate::quiet::{self, SECONDS_PER_DAY, SETTLE, bytes_written, with_default_writeback};
 use crate::row::Measurement;
 use crate::sandbox::{self, SandboxExt};
 
@@ -100,18 +101,19 @@ fn start(name: &str) -> Result<Sandbox> {
 
 /// Reports the GB a day that the busiest disk gets during `workload`.
 fn measure(sandbox: &Sandbox, workload: impl FnOnce() -> Result<()>) -> Result<Measurement> {
-    let written =
-        || -> Result<Vec<u64>> { sandbox.names().iter().map(|node| bytes_written(&sandbox.data_dir(node))).collect() };
+    let dirs: Vec<PathBuf> = sandbox.names().iter().map(|node| sandbox.data_dir(node)).collect();
+    let written = || -> Result<Vec<u64>> { dirs.iter().map(|dir| bytes_written(dir)).collect() };
     quiet::idle(SETTLE);
 
-    let before = written()?;
-    let started = Instant::now();
-    workload()?;
-    let days = started.elapsed().as_secs_f64() / SECONDS_PER_DAY;
-    let after = written()?;
+    let daily: Vec<f64> = with_default_writeback(&dirs, || {
+        let before = written()?;
+        let started = Instant::now();
+        workload()?;
+        let days = started.elapsed().as_secs_f64() / SECONDS_PER_DAY;
 
-    let daily: Vec<f64> =
-        after.iter().zip(before).map(|(after, before)| (after - before) as f64 / 1e9 / days).collect();
+        Ok(written()?.iter().zip(before).map(|(after, before)| (after - before) as f64 / 1e9 / days).collect())
+    })?;
+
     let value = daily.iter().copied().fold(0.0, f64::max);
     ensure!(value > 0.0, "no disk was written to");
 
