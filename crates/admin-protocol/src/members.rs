@@ -50,6 +50,10 @@ pub struct MemberState {
     /// Why its Node is unschedulable, or `None` if it is schedulable. A voter of release 0.4.0 does not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cordon: Option<Cordon>,
+    /// Whether it has, or has just had, a fault that makes its vote unreliable. A voter of release 0.4.0 does not
+    /// report it.
+    #[serde(default, rename = "sick", skip_serializing_if = "std::ops::Not::not")]
+    pub is_sick: bool,
 }
 
 /// Who cordoned a node.

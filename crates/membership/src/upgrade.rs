@@ -15,6 +15,7 @@ use apiserver::client::{Client, PatchType};
 use auth::User;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use membership_core::Role;
+use membership_core::fitness::Duty;
 use net_cluster::{Endpoint, Peer};
 use node_base::handles::{LocalApi, Members, Store};
 
@@ -92,6 +93,8 @@ async fn member_state(
         None => None,
     };
 
+    let fitness = members.liveness.fitness.cluster.borrow().reports.get(&peer.id).copied().unwrap_or_default();
+
     Ok(MemberState {
         name: peer.name.clone(),
         address: peer.addresses.first().map(|address| address.ip().to_string()).unwrap_or_default(),
@@ -101,6 +104,7 @@ async fn member_state(
         release,
         ready: node.as_ref().map(|node| condition::holds(node.as_value(), "Ready")),
         cordon: node.as_ref().and_then(|node| cordon_of(node.as_value())),
+        is_sick: fitness.recent.prevent(Duty::Raft),
     })
 }
 

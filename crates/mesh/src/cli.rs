@@ -231,7 +231,7 @@ pub(crate) struct DrainArgs {
     /// Also evict pods with emptyDir volumes. Their data is lost
     #[arg(long)]
     pub(crate) delete_emptydir_data: bool,
-    /// Skip the drain. Pods on a node that leaves are stopped within seconds
+    /// Skip the drain, as an upgrade does by default. If the node leaves the cluster, its pods stop within seconds
     #[arg(long, conflicts_with_all = ["timeout", "force", "delete_emptydir_data"])]
     pub(crate) no_drain: bool,
 }

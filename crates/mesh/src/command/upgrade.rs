@@ -16,11 +16,10 @@ use anyhow::{Context, Result, anyhow, bail};
 use api_json::json;
 use clap::Args;
 use membership::upgrade::{Cordon, MemberState};
-use membership_core::Role;
 use tokio::time::{Instant, sleep};
 
 use self::install::Installer;
-use self::plan::{Impact, check_restart, pending_reason, plan};
+use self::plan::{Impact, check_restart, is_healthy_voter, pending_reason, plan};
 use super::leave;
 use crate::cli::{ClusterArgs, DrainArgs};
 use kubectl_mesh::target::Target;
@@ -127,8 +126,11 @@ impl Upgrade {
             if let Err(error) = self.upgrade(node).await {
                 let remaining = nodes[index..].join(" ");
                 let error = error.context(format!("node {node} was not upgraded, and later nodes were not changed"));
+                if self.args.drain {
+                    eprintln!("warning: {node} may be cordoned until you repeat the command");
+                }
                 return Err(error.context(format!(
-                    "upgrade stopped; once the node is healthy, repeat the command (remaining nodes: {remaining})"
+                    "upgrade stopped; once the cluster is healthy, repeat the command (remaining nodes: {remaining})"
                 )));
             }
         }
@@ -140,6 +142,7 @@ impl Upgrade {
 
         let message = match nodes.len() {
             0 => format!("all nodes run {release}; to reinstall it, name the nodes: mesh upgrade NODE..."),
+            1 => format!("1 node runs {release}"),
             count => format!("{count} nodes run {release}"),
         };
         self.args.client_args.output.print(&json!({ "release": release, "nodes": nodes }), message)
@@ -187,7 +190,7 @@ impl Upgrade {
         let node = members.iter().find(|member| member.name == name).context("it is no longer a member")?;
         let impact = check_restart(&members, node, &self.installer.release)?;
 
-        let can_lead = |member: &MemberState| member.role == Role::Voter && member.is_reachable && member.name != name;
+        let can_lead = |member: &MemberState| is_healthy_voter(member) && member.name != name;
         Ok(Restart { node: node.clone(), impact, moves_leader: node.is_leader && members.iter().any(can_lead) })
     }
 

@@ -1,7 +1,7 @@
 //! The decisions of `mesh upgrade`. They depend only on the members' current states, so a repeated command continues
 //! wherever an earlier one stopped.
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use membership::upgrade::{Cordon, MemberState};
 use membership_core::Role;
 
@@ -55,17 +55,29 @@ pub(super) fn check_restart(members: &[MemberState], node: &MemberState, new_rel
 
     let voters = others.filter(|member| member.role == Role::Voter);
     let voter_count = voters.clone().count() + 1;
-    let reachable = voters.filter(|voter| voter.is_reachable).count();
-    if node.role != Role::Voter || reachable * 2 > voter_count {
+    let healthy = voters.clone().filter(|voter| is_healthy_voter(voter)).count();
+    if node.role != Role::Voter || healthy * 2 > voter_count {
         return Ok(Impact::None);
     }
 
     // One or two voters never survive a restart, so waiting for a better moment would not help.
-    ensure!(
-        voter_count <= 2,
-        "restarting it would lose quorum: only {reachable} of {voter_count} voters would be reachable"
-    );
-    Ok(Impact::ApiOutage)
+    if voter_count <= 2 {
+        return Ok(Impact::ApiOutage);
+    }
+
+    let describe =
+        |voter: &MemberState| format!("{} is {}", voter.name, if voter.is_reachable { "sick" } else { "unreachable" });
+    let causes: Vec<String> = voters.filter(|voter| !is_healthy_voter(voter)).map(describe).collect();
+    bail!(
+        "restarting it would lose quorum: only {healthy} of {voter_count} voters would be reachable and healthy, \
+         because {} (see `mesh status`)",
+        causes.join(" and ")
+    )
+}
+
+/// Returns whether a quorum can rely on this member. A voter behind a lossy link responds, but stalls every write.
+pub(super) fn is_healthy_voter(member: &MemberState) -> bool {
+    member.role == Role::Voter && member.is_reachable && !member.is_sick
 }
 
 /// Returns the major and minor number of a release.
@@ -105,6 +117,7 @@ mod tests {
             release: Some(release.into()),
             ready: Some(true),
             cordon: None,
+            is_sick: false,
         }
     }
 
@@ -158,6 +171,16 @@ mod tests {
             let members: Vec<_> = letters.chars().enumerate().map(to_member).collect();
             assert_eq!(check_restart(&members, &members[0], release).ok(), expected, "{letters} to {release}");
         }
+    }
+
+    #[test]
+    fn a_sick_voter_counts_toward_no_quorum_but_may_be_restarted() {
+        let mut members = ["a", "b", "c"].map(|name| member(name, Role::Voter, OLD));
+        members[1].is_sick = true;
+
+        let error = check_restart(&members, &members[0], NEW).unwrap_err().to_string();
+        assert!(error.contains("because b is sick"), "{error}");
+        assert_eq!(check_restart(&members, &members[1], NEW).unwrap(), Impact::None);
     }
 
     #[test]
