@@ -80,7 +80,7 @@ pub enum RemovalError {
     /// Too few of the remaining voters are reachable.
     #[error(
         "without node {name}, {alive} of {total} voters would be alive, too few for a quorum: start {} \
-         again, or remove that first", unreachable.join(" or ")
+         again, or repair the network to it. Remove it first only if its machine is permanently lost", unreachable.join(" or ")
     )]
     Quorum {
         /// The member to remove.

@@ -198,7 +198,7 @@ fn rejects_removal_that_would_lose_quorum() {
         (4, &[1, 2, 3], &[3, 4], 4, None),
         (5, &[1, 2, 3, 4, 5], &[4, 5], 5, None),
         (2, &[1], &[], 2, None),
-        (2, &[1], &[2], 1, Some("start n2 again, or remove that first")),
+        (2, &[1], &[2], 1, Some("start n2 again, or repair the network")),
     ] {
         let members: Vec<_> = (1..=count).map(|id| member(id, Role::Voter)).collect();
         let leaver = &members[leaver - 1];

@@ -158,8 +158,17 @@ impl Evacuator {
 
         if let Some(since) = move_since {
             for name in &evacuation.to_move {
-                if let Err(why) = change(reader, &|inventory| plan_move(inventory, name, &node, since, force)).await {
-                    evacuation.errors.push(format!("{}: {why}", describe(name, &inventory.cluster.records[name])));
+                let plan = |inventory: &Inventory<'_>| {
+                    plan_move(inventory, name, &node, since, force).map_err(|why| CannotMove(why.to_string()).into())
+                };
+
+                // The command offers to delete a volume that cannot move, so a failure of the store is not listed.
+                match change(reader, &plan).await {
+                    Ok(_) => {}
+                    Err(why) if why.is::<CannotMove>() => {
+                        evacuation.errors.push(format!("{}: {why}", describe(name, &inventory.cluster.records[name])));
+                    }
+                    Err(error) => return Err(error),
                 }
             }
         }
@@ -170,6 +179,11 @@ impl Evacuator {
         Ok(evacuation)
     }
 }
+
+/// The reason why a volume has to stay on its node.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct CannotMove(String);
 
 /// Plans the move of a volume off `node`, unless it has left or is busy. Fails if an operation on it has failed since
 /// the revision `since`.
