@@ -172,6 +172,13 @@ impl Cluster {
         let record = &self.records[name];
         let node = &volume.node;
 
+        let is_gone = volume.lost_for.is_some() || record.is_unusable();
+        if let Some(other) = self.node_with_newer_copy(name).filter(|_| is_gone) {
+            let message = format!("the cluster's state has it on node {node}, but it has since moved to node {other}");
+            let adopt = format!("run `mesh volume adopt {other}:volumes/{}`, which loses no writes", record.handle);
+            return Some(Finding::new(Topic::Data, message).with_fix(adopt));
+        }
+
         if volume.lost_for.is_some() || (record.outage.is_some() && !self.is_up(node)) {
             let repair = self.node(node).map(|_| format!("start {node}, which loses no writes"));
             return Some(recovery::finding(self, name, format!("node {node} is unreachable"), repair));

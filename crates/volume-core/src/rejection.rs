@@ -86,6 +86,8 @@ pub enum Rejection {
     NoPeerInSite,
     #[error("its replica on node {0} is newer than its backups; use `mesh volume failover`, or pass --force")]
     NewerReplica(String),
+    #[error("node {0} has a newer copy, which `mesh volume list` shows with the command that adopts it")]
+    NewerCopy(String),
     #[error(
         "{0} controls it and has other members that serve, so let its operator build a new one; see `mesh volume \
          list`. To use the backup anyway, name the claim and pass --force"

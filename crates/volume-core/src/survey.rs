@@ -7,7 +7,7 @@ use crate::changes::Changes;
 use crate::cluster::Cluster;
 use crate::operation::start;
 use crate::ownership::stem;
-use crate::record::{Location, Record, Repository, Target};
+use crate::record::{Location, NewerCopy, Record, Repository, Target};
 use crate::rejection::Rejection;
 
 /// The volume data and the backups on one node.
@@ -98,7 +98,8 @@ impl Cluster {
         missing.collect()
     }
 
-    /// Requests a listing of each repository that differs from its record, or that has turned up on another node.
+    /// Requests a listing of each repository that differs from its record, or that has turned up on another node, and
+    /// notes the volumes that have a newer copy there.
     ///
     /// The survey decides nothing by itself, because it may have overlapped with a backup, and is not authenticated by
     /// the repository's key.
@@ -119,9 +120,32 @@ impl Cluster {
                     changes.edit(self, name).ensure_target(&here, self.now).request_listing();
                 }
             }
+
+            // Another node's entry stays, unless this copy is newer still.
+            let elsewhere = record.newer_copy.clone().filter(|copy| copy.node != node);
+            let copies = elsewhere.into_iter().chain(self.find_newer_copy(record, node, survey));
+            let newest = copies.max_by_key(|copy| copy.generation);
+            if newest != record.newer_copy {
+                changes.edit(self, name).newer_copy = newest;
+            }
         }
 
         changes
+    }
+
+    fn find_newer_copy(&self, record: &Record, node: &str, survey: &Survey) -> Option<NewerCopy> {
+        let item = survey.items.iter().find(|item| item.kind == Kind::Live && item.name == record.handle)?;
+        let generation = item.generation.filter(|found| record.generation.is_some_and(|known| *found > known))?;
+
+        self.is_unexplained(node, item).then(|| NewerCopy { node: node.to_owned(), generation })
+    }
+
+    /// Returns the member that has a later generation of a volume than its record knows.
+    pub(crate) fn node_with_newer_copy(&self, name: &str) -> Option<&str> {
+        let record = &self.records[name];
+        let copy = record.newer_copy.as_ref().filter(|copy| Some(copy.generation) > record.generation)?;
+
+        self.node(&copy.node).map(|_| copy.node.as_str())
     }
 
     /// Adopts an unexplained item. A directory becomes the content of the volume `into`, or of the volume that it is

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-pub use self::failover::{FAILURES_MAX, Fence, FenceState, Loss, Outage, Replica, Stage, Unschedulable};
+pub use self::failover::{FAILURES_MAX, Fence, FenceState, Loss, NewerCopy, Outage, Replica, Stage, Unschedulable};
 pub use self::operation::{Cleanup, CleanupKind, Operation, Origin, Outcome, Phase, Search};
 pub use self::target::{Backup, Location, Repository, Target};
 use crate::retention::Retention;
@@ -64,6 +64,9 @@ pub struct Record {
     pub vanished: Option<Vanished>,
     /// The least generation of the current directory, or `None` to trust the directory that its node has.
     pub generation: Option<u64>,
+    /// A copy on another node that was current later than this record knows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub newer_copy: Option<NewerCopy>,
     /// The lease of its node.
     pub fence: Option<Fence>,
     /// The current outage, if the volume can fail over.

@@ -26,6 +26,9 @@ pub struct Item {
     /// Whether it is a replica for failover. Its kind is [`Kind::Detached`].
     #[serde(default)]
     pub is_replica: bool,
+    /// The generation of a [`Kind::Live`] directory, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generation: Option<u64>,
 }
 
 /// The kinds of [`Item`].

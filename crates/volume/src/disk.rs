@@ -64,7 +64,9 @@ impl Disk {
 
         let is_internal = |path: &Path| [WORK, SET_ASIDE, TRASH].iter().any(|name| path.ends_with(name));
         for path in entries(&volumes)?.iter().filter(|path| !is_internal(path) && !is_unused_lost_and_found(path)) {
-            items.push(self.directory(path, Kind::Live, &file_name(path))?);
+            let handle = file_name(path);
+            let generation = VolumeDir::new(&volumes, &handle).generation().unwrap_or_default();
+            items.push(Item { generation, ..self.directory(path, Kind::Live, &handle)? });
         }
 
         for handle in entries(&volumes.join(WORK))?.iter().filter(|path| path.is_dir()).map(|path| file_name(path)) {
@@ -112,6 +114,7 @@ impl Disk {
             backups: Vec::new(),
             is_deleted: false,
             is_replica: false,
+            generation: None,
         })
     }
 
@@ -128,6 +131,7 @@ impl Disk {
                 backups: files.iter().map(|(path, _)| file_name(Path::new(path))).collect(),
                 is_deleted: false,
                 is_replica: false,
+                generation: None,
             });
         } else if depth < REPOSITORY_DEPTH_MAX {
             for child in entries(dir)?.iter().filter(|child| child.is_dir() && !is_unused_lost_and_found(child)) {

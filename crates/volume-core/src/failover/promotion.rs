@@ -65,6 +65,10 @@ pub(crate) fn start_requested(cluster: &Cluster, name: &str, force: bool) -> Res
         return Err(Rejection::NotLost(volume.node.clone()));
     }
 
+    if !force {
+        check_no_newer_copy(cluster, name)?;
+    }
+
     let node = replica::ready_node(cluster, name).ok_or(Rejection::NoReplica)?;
     if !force && !cluster.group(name).iter().all(|name| fence::has_expired(cluster, name)) {
         return Err(Rejection::MayBeRunning(volume.node.clone()));
@@ -81,10 +85,21 @@ pub(crate) fn check(cluster: &Cluster, name: &str) -> Result<(), Rejection> {
         return Err(Rejection::OtherClass(cluster.describe(other.map_or(name, String::as_str))));
     };
 
+    if cluster.is_lost(name) {
+        check_no_newer_copy(cluster, name)?;
+    }
     if failover.source == Source::Replica {
         check_replica(cluster, name)?;
     }
     group.iter().try_for_each(|member| check_member(cluster, member, failover))
+}
+
+/// Keeps the records of a restored cluster from replacing a volume that has moved since, with a replica that has too.
+fn check_no_newer_copy(cluster: &Cluster, name: &str) -> Result<(), Rejection> {
+    match cluster.group(name).iter().find_map(|member| cluster.node_with_newer_copy(member)) {
+        Some(node) => Err(Rejection::NewerCopy(node.to_owned())),
+        None => Ok(()),
+    }
 }
 
 /// Checks that the cluster and the replica's node allow a promotion.

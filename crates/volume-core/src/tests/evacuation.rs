@@ -15,6 +15,7 @@ fn only_volumes_that_outlive_their_pods_and_claims_move() {
         backups: Vec::new(),
         is_deleted: false,
         is_replica: false,
+        generation: None,
     };
     let survey = Survey { items: vec![directory] };
 

@@ -515,3 +515,48 @@ fn reads_the_stored_state_of_a_failover() {
     assert_eq!(record.outage.unwrap().stage, Stage::Expiring);
     assert_eq!(record.replica.unwrap().time, Some(7));
 }
+
+#[test]
+fn volume_that_moved_after_the_restored_state_is_adopted_and_not_failed_over() {
+    use crate::survey::{Item, Kind, Survey};
+
+    const KNOWN: u64 = 1000;
+
+    for (generation, is_newer) in [(Some(KNOWN + 1), true), (Some(KNOWN), false), (None, false)] {
+        let mut fixture = running("failover-after=30s");
+        fixture.cluster.records.get_mut("v").unwrap().generation = Some(KNOWN);
+
+        let handle = fixture.record().handle.clone();
+        let item = Item {
+            path: format!("volumes/{handle}"),
+            kind: Kind::Live,
+            name: handle.clone(),
+            claim: None,
+            set_aside_at: None,
+            is_empty: false,
+            backups: Vec::new(),
+            is_deleted: false,
+            is_replica: false,
+            generation,
+        };
+        fixture.save(fixture.cluster.observe("b", &Survey { items: vec![item.clone()] }));
+        fixture.save(fixture.cluster.observe("c", &Survey::default()));
+        assert!(fixture.cluster.has_failover("v"), "a volume that is in use keeps its failover");
+
+        fixture.lose_node();
+        fixture.after(MINUTE);
+        assert_eq!(fixture.record().losses.is_empty(), is_newer, "{}", fixture.problems());
+        if !is_newer {
+            continue;
+        }
+
+        assert_contains(&fixture.problems(), &format!("run `mesh volume adopt b:volumes/{handle}`"));
+        let failover = fixture.cluster.request("v", &Action::Failover { force: false }, &OnNodeB);
+        assert_eq!(failover, Err(Rejection::NewerCopy("b".into())));
+
+        fixture.save(fixture.cluster.adopt("b", &item, None, false).unwrap());
+        fixture.after(1);
+        assert_eq!(fixture.cluster.volumes["v"].node, "b");
+        assert_eq!(fixture.record().losses, []);
+    }
+}

@@ -91,7 +91,8 @@ impl Measurements {
     }
 }
 
-/// Surveys the nodes that store backups. While any backups are on a former member, it also surveys each new member.
+/// Surveys the nodes that store backups. It also surveys each new member while any backups are on a former member, and
+/// in a restored cluster, whose records may be older than the disks.
 pub(super) struct Surveyor {
     client: SurveyClient,
     ended: watch::Sender<()>,
@@ -126,7 +127,8 @@ impl Surveyor {
     fn take_due(&mut self, cluster: &Cluster) -> Vec<String> {
         let targets = cluster.records.values().flat_map(|record| &record.targets);
         let holders: BTreeSet<&str> = targets.filter_map(|target| target.location.peer()).collect();
-        let is_searching = holders.iter().any(|name| cluster.node(name).is_none());
+        let is_restored = cluster.ownership.incarnation != 0;
+        let is_searching = is_restored || holders.iter().any(|name| cluster.node(name).is_none());
 
         let peers = self.client.members.peers.load();
         self.surveyed.retain(|id, _| peers.get(*id).is_some());

@@ -103,6 +103,16 @@ pub struct Unschedulable {
     pub uptime: i64,
 }
 
+/// Where a volume went after the backup that the cluster was restored from.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct NewerCopy {
+    /// The node that has it.
+    pub node: String,
+    /// The generation of its directory.
+    pub generation: u64,
+}
+
 /// The writes that a failover left behind.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
