@@ -11,7 +11,10 @@ use crate::rejection::Rejection;
 /// Says that a volume does not have this irregularity.
 pub(crate) fn absence(acceptance: Acceptance) -> &'static str {
     match acceptance {
-        Acceptance::Directory => "its node has not reported an outdated directory or another volume's",
+        Acceptance::Directory => {
+            "its node has not reported an outdated directory or another volume's, which can take a minute after a \
+             failed mount"
+        }
         Acceptance::StartPods => "its pods are not waiting after a restore",
         Acceptance::LostWrites => "it has no lost writes to dismiss",
         Acceptance::VanishedBackups => "it has no vanished backups to dismiss",
