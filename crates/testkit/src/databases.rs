@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use serde_json::json;
 
-use crate::image::Image;
+use crate::image::{Image, shared_libraries};
 
 const PROGRAMS: [&str; 7] = ["postgres", "initdb", "psql", "pg_isready", "pg_dumpall", "pgbench", "pg_amcheck"];
 
@@ -109,11 +109,7 @@ fn postgres_with(reference: &str, mut files: BTreeSet<PathBuf>) -> io::Result<Im
 
 fn libraries_of(files: &BTreeSet<PathBuf>) -> io::Result<Vec<PathBuf>> {
     let binaries = files.iter().filter(|path| path.extension().is_none_or(|extension| extension == "so"));
-    let listed = Command::new("ldd").args(binaries).output()?;
-    let listed = String::from_utf8_lossy(&listed.stdout);
-
-    let paths = listed.split_whitespace().filter(|word| word.starts_with('/') && !word.ends_with(':'));
-    Ok(paths.map(PathBuf::from).collect())
+    Ok(shared_libraries(binaries.map(PathBuf::as_path))?.into_iter().map(PathBuf::from).collect())
 }
 
 /// Adds a directory's files, except for manuals and Python's caches and build files.

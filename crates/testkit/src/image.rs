@@ -131,11 +131,8 @@ impl Image {
 
     /// Adds the shared libraries of a host binary. A static binary has none.
     fn libraries_of(self, path: &Path) -> io::Result<Self> {
-        let listed = Command::new("ldd").arg(path).output()?;
-        let listed = String::from_utf8_lossy(&listed.stdout);
-
-        let mut libraries = listed.split_whitespace().filter(|word| word.starts_with('/'));
-        libraries.try_fold(self, |image, library| image.file(&library[1..], &std::fs::read(library)?, 0o755))
+        let libraries = shared_libraries([path])?;
+        libraries.iter().try_fold(self, |image, library| image.file(&library[1..], &std::fs::read(library)?, 0o755))
     }
 
     /// Adds a file. The path has no leading slash.
@@ -215,6 +212,26 @@ impl Image {
 
         archive.into_inner()?.flush()
     }
+}
+
+/// Returns the absolute paths of the files that the dynamic loader needs for these host binaries.
+///
+/// # Errors
+/// Fails if `ldd` cannot be run.
+pub fn shared_libraries<'a>(binaries: impl IntoIterator<Item = &'a Path>) -> io::Result<Vec<String>> {
+    const LOADER_CACHE: &str = "/etc/ld.so.cache";
+
+    let listed = Command::new("ldd").args(binaries).output()?;
+    let listed = String::from_utf8_lossy(&listed.stdout);
+    let paths = listed.split_whitespace().filter(|word| word.starts_with('/') && !word.ends_with(':'));
+    let mut paths: Vec<String> = paths.map(str::to_owned).collect();
+
+    // Only the cache leads to a library outside the default directories, such as that of a newer compiler.
+    if !paths.is_empty() && Path::new(LOADER_CACHE).exists() {
+        paths.push(LOADER_CACHE.to_owned());
+    }
+
+    Ok(paths)
 }
 
 fn append<W: Write>(archive: &mut tar::Builder<W>, name: &str, content: &[u8], mode: u32) -> io::Result<()> {

@@ -1,11 +1,11 @@
 //! Builds the one layer that all images share: the stand-in, its libraries, some users, and files to mount over.
 
-use std::process::Command;
 use std::{env, fs, io};
 
 use anyhow::{Context, Result};
 use compare::{CALL, MAIN, PAUSE};
 use tar::{Builder, EntryType, Header};
+use testkit::image::shared_libraries;
 
 const FILES: [(&str, &str); 3] = [
     ("etc/passwd", "root:x:0:0::/root:/bin/sh\napp:x:1000:2000::/home/app:/bin/sh\nnobody:x:65534:65534::/:/bin/sh\n"),
@@ -20,11 +20,9 @@ pub(super) fn build() -> Result<Vec<u8>> {
     let mut layer = Builder::new(Vec::new());
 
     let program = env::current_exe()?.with_file_name("stand-in");
-    let linked = Command::new("ldd").arg(&program).output().context("cannot run ldd")?;
-    let linked = String::from_utf8(linked.stdout)?;
-    let libraries = linked.split_whitespace().filter(|word| word.starts_with('/'));
+    let libraries = shared_libraries([program.as_path()]).context("cannot run ldd")?;
 
-    for (path, source) in libraries.map(|path| (path, path.into())).chain([(MAIN, program)]) {
+    for (path, source) in libraries.iter().map(|path| (path.as_str(), path.into())).chain([(MAIN, program)]) {
         let content = fs::read(&source).with_context(|| format!("cannot read {}", source.display()))?;
         layer.append_data(&mut header(EntryType::Regular, 0o755, content.len()), &path[1..], &content[..])?;
     }
