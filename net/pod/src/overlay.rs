@@ -13,6 +13,7 @@ mod datagrams;
 mod device;
 mod engine;
 mod fences;
+mod fragment;
 pub(crate) mod fuzz;
 mod greeting;
 mod gro;

@@ -2,6 +2,7 @@
 
 use net_cluster::cipher::Header;
 
+use super::fragment::fragments;
 use super::greeting::Greeting;
 use super::gro::{Piece, coalesce};
 use super::offload::Offload;
@@ -17,6 +18,9 @@ pub(crate) fn pass_packets(bytes: &[u8]) {
 
     let Some((length, packets)) = bytes.split_first_chunk() else { return };
     let length = usize::from(u16::from_be_bytes(*length)).max(1);
+    let pieces = fragments(packets, length, 0).unwrap_or_default();
+    assert!(pieces.iter().all(|fragment| fragment.len() <= length), "a fragment exceeds the path MTU");
+
     let mut buffer = packets.to_vec();
     let offsets = (0..packets.len()).step_by(length);
     let piece_at = |at: usize, is_partial| Piece { at, length: length.min(packets.len() - at), is_partial };

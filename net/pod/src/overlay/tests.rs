@@ -286,6 +286,30 @@ fn discovers_mtu_of_path_that_drops_large_packets() {
 }
 
 #[test]
+fn path_that_leaves_less_than_the_minimum_mtu_carries_large_datagrams() {
+    /// The payload of a QUIC packet that fills the minimum MTU.
+    const QUIC_PACKET: usize = 1232;
+    const DISCOVERY_PACKETS_MAX: usize = 10;
+
+    for mode in FORMATS {
+        let [a, b] = pair_in(mode, [1280, 1280]);
+        a.machine.set_mtu("up0", 1280);
+        b.machine.set_mtu("up0", 1280);
+        let [a, b] = started([a, b]);
+
+        // Only lost packets start the discovery of the path MTU.
+        let arrives = |_| a.pod.datagram(None, &b.pod, b.addresses()[0], QUIC_PACKET).is_some();
+        assert!((0..DISCOVERY_PACKETS_MAX).any(arrives), "{mode:?}");
+
+        for (own, address) in a.addresses().into_iter().zip(b.addresses()) {
+            for length in [QUIC_PACKET, 4000] {
+                assert_eq!(a.pod.datagram(None, &b.pod, address, length), Some(own), "{mode:?} {length}");
+            }
+        }
+    }
+}
+
+#[test]
 fn drops_spoofed_source() {
     for mode in FORMATS {
         let [a, b] = started(pair_in(mode, [1280, 1280]));

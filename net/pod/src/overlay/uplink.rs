@@ -12,6 +12,7 @@ use tokio::task::yield_now;
 use tracing::debug;
 
 use super::engine::Engine;
+use super::fragment::fragments;
 use super::offload::{self, Offload};
 use super::outbox::{DATAGRAMS_MAX, Layout, Outbox, PACKET_MAX};
 use super::packet::{destination, source};
@@ -21,7 +22,7 @@ use super::sealed::Sealer;
 use super::segment::{SegmentError, Segments};
 use super::too_big::too_big;
 use super::tunnel::Tunnel;
-use super::{Counters, datagrams};
+use super::{Counters, MTU_MIN, datagrams};
 
 /// Packets read before yielding to other tasks on this thread.
 const PACKETS_PER_YIELD: usize = 64;
@@ -101,21 +102,42 @@ impl Engine {
             return Counters::add(&self.counters.unrouted, 1);
         }
 
-        let segments = match Segments::of(&offload, packet, limit) {
-            Ok(segments) => segments,
-            Err(SegmentError::TooLong) => return self.send_too_big(packet, limit),
-            Err(SegmentError::Malformed) => return Counters::add(&self.counters.malformed, 1),
+        match Segments::of(&offload, packet, limit) {
+            Ok(segments) => self.enqueue(outbox, &tunnel, segments).await,
+            Err(SegmentError::TooLong) => Box::pin(self.forward_oversized(outbox, &tunnel, &offload, packet)).await,
+            Err(SegmentError::Malformed) => Counters::add(&self.counters.malformed, 1),
+        }
+    }
+
+    /// Fragments a packet that is within the minimum MTU. The sender of a larger one gets an ICMP error.
+    async fn forward_oversized(&self, outbox: &mut Outbox, tunnel: &Arc<Tunnel>, offload: &Offload, packet: &[u8]) {
+        Counters::add(&self.counters.too_long, 1);
+
+        let limit = tunnel.limit();
+        let Ok(segments) = Segments::of(offload, packet, MTU_MIN.into()) else {
+            return self.send_too_big(packet, limit.max(MTU_MIN.into()));
         };
+
+        for segment in segments.complete() {
+            for fragment in fragments(&segment, limit, rand::random()).unwrap_or_default() {
+                if let Ok(single) = Segments::of(&Offload::default(), &fragment, limit) {
+                    self.enqueue(outbox, tunnel, single).await;
+                }
+            }
+        }
+    }
+
+    async fn enqueue(&self, outbox: &mut Outbox, tunnel: &Arc<Tunnel>, segments: Segments<'_>) {
         Counters::add(&self.counters.too_long, usize::from(segments.is_shortened));
 
         // A batch has a single destination.
-        if !outbox.tunnel.as_ref().is_some_and(|present| Arc::ptr_eq(present, &tunnel)) {
+        if !outbox.tunnel.as_ref().is_some_and(|present| Arc::ptr_eq(present, tunnel)) {
             self.flush(outbox).await;
             outbox.tunnel = Some(tunnel.clone());
         }
         match tunnel.packet_sealer() {
             Some(sealer) => self.enqueue_sealed(outbox, sealer, &segments).await,
-            None => self.enqueue_quic(outbox, &tunnel, segments).await,
+            None => self.enqueue_quic(outbox, tunnel, segments).await,
         }
     }
 
@@ -134,7 +156,6 @@ impl Engine {
 
     /// Sends an ICMP error for an oversized packet to its sender.
     fn send_too_big(&self, packet: &[u8], limit: usize) {
-        Counters::add(&self.counters.too_long, 1);
         if let Some(Err(error)) = too_big(packet, limit).map(|reply| self.device.write_one(&reply)) {
             debug!(%error, "cannot send an ICMP packet-too-big error");
         }
