@@ -33,6 +33,7 @@ pub struct Server {
     trust: Trust,
     route: Route,
     timeout: Duration,
+    cluster_name: String,
     cluster: Value,
     user: Value,
     credentials: Arc<Mutex<Credentials>>,
@@ -50,7 +51,8 @@ impl Server {
         }
 
         let context = find(config, "context", name)?;
-        let cluster = find(config, "cluster", context["cluster"].as_str().unwrap_or_default())?.clone();
+        let cluster_name = context["cluster"].as_str().unwrap_or_default();
+        let cluster = find(config, "cluster", cluster_name)?.clone();
         let user = match non_empty(&context["user"]) {
             Some(name) => find(config, "user", name)?.clone(),
             None => Value::Null,
@@ -69,6 +71,7 @@ impl Server {
             credentials: Arc::new(Mutex::new(Credentials::load(&user, &cluster)?)),
             on_warning: drop,
             namespace: non_empty(&context["namespace"]).unwrap_or("default").to_owned(),
+            cluster_name: cluster_name.to_owned(),
             cluster,
             user,
         })
@@ -95,6 +98,12 @@ impl Server {
     /// Returns the server's URL without a trailing slash.
     pub fn url(&self) -> String {
         self.uri.to_string().trim_end_matches('/').to_owned()
+    }
+
+    /// Returns whether both kubeconfigs are for one cluster. Its name outlasts a new CA, and its CA a user's renaming.
+    pub fn is_same_cluster(&self, other: &Self) -> bool {
+        let [own, others] = [self, other].map(|server| non_empty(&server.cluster["certificate-authority-data"]));
+        self.cluster_name == other.cluster_name || (own.is_some() && own == others)
     }
 
     /// Returns when the client certificate expired, if it has and there is no other credential.

@@ -93,3 +93,20 @@ fn reads_only_printable_kubernetes_warnings() {
         assert_eq!(crate::server::warning_text(&header.parse().unwrap()).as_deref(), expected, "{header}");
     }
 }
+
+#[test]
+fn cluster_is_recognized_by_its_name_or_its_authority() {
+    let named = |name: &str, authority: &str| {
+        let config = json!({
+            "current-context": "x",
+            "contexts": [{ "name": "x", "context": { "cluster": name } }],
+            "clusters": [{ "name": name, "cluster": { "server": "https://h", "certificate-authority-data": authority } }],
+        });
+        Server::of(&config, None).unwrap()
+    };
+
+    assert!(named("mesh-1", "YQ==").is_same_cluster(&named("mesh-1", "Yg==")));
+    assert!(named("mesh-1", "YQ==").is_same_cluster(&named("home", "YQ==")));
+    assert!(!named("mesh-1", "YQ==").is_same_cluster(&named("mesh-2", "Yg==")));
+    assert!(!named("mesh-1", "").is_same_cluster(&named("mesh-2", "")));
+}

@@ -120,7 +120,7 @@ pub(super) async fn lines(server: &Server, path: &str, mut take: impl FnMut(&[&[
 }
 
 /// Finds the API server from a kubeconfig, as kubectl does. Without one, or if it has expired, requests
-/// credentials from the local node.
+/// credentials from the local node, unless that would change the cluster.
 pub(super) async fn server(args: &ClusterArgs) -> Result<Server> {
     let api = &args.at.api;
     let files = api.files();
@@ -134,6 +134,8 @@ pub(super) async fn server(args: &ClusterArgs) -> Result<Server> {
 
         let issued = Target::local(args.at.data_dir()).api_server(CERTIFICATE_SECONDS).await;
         let issued = issued.with_context(|| expired.clone())?;
+        ensure!(issued.is_same_cluster(&server), "{expired}\nThe node on this machine belongs to another cluster.");
+
         eprintln!("warning: {expired}\nUsing the node on this machine instead.");
         return Ok(issued);
     }
