@@ -46,6 +46,9 @@ pub(crate) async fn review(shared: &Arc<ServerState>, token: &str, audiences: &[
             let user = provider::authenticate(shared, provider, token, jwt).await;
             Some(user.and_then(|user| Ok((user, common_audiences(audiences, shared.tokens.audiences())?))))
         }
+        (None, Some(_)) if settings.webhook.is_none() && !settings.providers.is_empty() => {
+            Some(Err(format!("the token's issuer {issuer:?} is not exactly the URL of a configured one")))
+        }
         _ => Some(call_webhook(shared, &settings, settings.webhook.as_ref()?, token, audiences).await),
     }
 }

@@ -6,9 +6,12 @@ use std::sync::Arc;
 
 use connection_budget::{Cost, Permit, Source};
 use rustls::ServerConfig;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
+
+/// How much is read from a client after its handshake was rejected.
+const DISCARDED_BYTES_MAX: u64 = 64 << 10;
 
 /// The other end of a connection.
 #[derive(Clone, Copy, Debug)]
@@ -57,7 +60,22 @@ impl Accepted {
         let _buffers = self.permit.charge(Cost::TLS_HANDSHAKE);
         let acceptor = TlsAcceptor::from(self.tls.clone());
         // Reading one byte into an empty buffer cannot fail.
-        let handshake = Box::pin(acceptor.accept_with(stream, |session| drop(session.read_tls(&mut &[first][..]))));
-        handshake.await.map(Box::new)
+        let accept = |stream| acceptor.accept_with(stream, |session| drop(session.read_tls(&mut &[first][..])));
+        let handshake = Box::pin(accept(stream).into_fallible());
+
+        match handshake.await {
+            Ok(stream) => Ok(Box::new(stream)),
+            Err((error, stream)) => {
+                drop(Box::pin(close_after_client(stream)).await);
+                Err(error)
+            }
+        }
     }
+}
+
+/// Lets a client read the alert, such as that its certificate has expired. In TLS 1.3 it has already begun to send its
+/// request, and would otherwise report only a broken pipe.
+async fn close_after_client<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) -> io::Result<u64> {
+    stream.shutdown().await?;
+    tokio::io::copy(&mut stream.take(DISCARDED_BYTES_MAX), &mut tokio::io::sink()).await
 }

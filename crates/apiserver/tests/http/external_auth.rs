@@ -105,6 +105,10 @@ async fn tokens_of_several_issuers_follow_key_rotation_and_survive_an_outage() {
     check(&mut admin, http_request("POST /apis/authentication.k8s.io/v1/tokenreviews").json(&review), 201, "a:ann")
         .await;
 
+    let review = json!({ "spec": { "token": old.token(&format!("{first}/"), "ann") } });
+    let review = http_request("POST /apis/authentication.k8s.io/v1/tokenreviews").json(&review);
+    check(&mut admin, review, 201, "is not exactly the URL of a configured one").await;
+
     *keys.lock() = new.published();
     check(&mut client, who_am_i(&new.token(&first, "bob")), 201, "a:bob").await;
     check(&mut client, who_am_i(&old.token(&first, "cy")), 401, "").await;

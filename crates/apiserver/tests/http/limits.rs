@@ -284,3 +284,21 @@ async fn disconnects_slow_client() {
         .await
         .expect("the connection closes without a TLS handshake");
 }
+
+#[tokio::test]
+async fn rejected_handshake_ends_with_an_alert_and_no_reset() {
+    const ALERT: u8 = 21;
+
+    let cluster = Cluster::new().await;
+    let mut tcp = tokio::net::TcpStream::connect(cluster.address).await.unwrap();
+    tcp.write_all(&[22, 3, 1, 0, 4, 0xff, 0, 0, 0]).await.unwrap();
+
+    let mut response = Vec::new();
+    tcp.read_to_end(&mut response).await.unwrap();
+    assert_eq!(response.first(), Some(&ALERT));
+
+    // A closed socket answers the first write with a reset, which fails the next one.
+    for _ in 0..3 {
+        tcp.write_all(b"the rest of a request").await.unwrap();
+    }
+}
