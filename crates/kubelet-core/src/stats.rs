@@ -4,6 +4,7 @@
 //! [`cadvisor`] for dashboards, [`summary()`] for the Summary API, [`kubelet_metrics()`] for the kubelet's own metrics,
 //! and [`samples()`] for the monitoring history.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use jiff::Timestamp;
@@ -145,9 +146,12 @@ impl NodeStats {
         self.pods.iter().flat_map(|pod| pod.containers.iter().map(move |container| (pod, container)))
     }
 
-    /// Returns the mounted claims with their pods.
+    /// Returns each mounted claim once, with the first of its pods.
     fn claims(&self) -> impl Iterator<Item = (&Pod, &Claim)> {
-        self.pods.iter().flat_map(|pod| pod.claims.iter().map(move |claim| (pod, claim)))
+        let mut seen: BTreeSet<[&str; 2]> = BTreeSet::new();
+        let mounts = self.pods.iter().flat_map(|pod| pod.claims.iter().map(move |claim| (pod, claim)));
+
+        mounts.filter(move |(pod, claim)| seen.insert([&pod.namespace, &claim.name]))
     }
 
     fn pod(&self, uid: &str) -> Option<&Pod> {

@@ -2,8 +2,7 @@
 //! work. [`KINDS`] lists them, and [`KindMetrics::collect`] computes them. See
 //! <https://github.com/kubernetes/kube-state-metrics/tree/main/docs/metrics>.
 //!
-//! Annotation metrics, metrics that upstream disables by default, and a CronJob's next schedule time are omitted. All
-//! of an object's labels are exported.
+//! Annotation metrics and those that upstream disables by default are omitted. All of an object's labels are exported.
 
 mod cluster;
 mod network;

@@ -172,3 +172,23 @@ fn each_metric_belongs_to_one_kind() {
     let names: Vec<&str> = KINDS.iter().flat_map(|objects| objects.families().map(|family| family.name)).collect();
     assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
 }
+
+#[test]
+fn next_schedule_time_follows_the_last_run() {
+    for (zone, last_run, suspend, expected) in [
+        (None, None, false, Some(6 * 3600)),
+        (Some("Asia/Kolkata"), None, false, Some(1800)),
+        (None, Some("1970-01-01T06:00:00Z"), false, Some(30 * 3600)),
+        (None, None, true, None),
+    ] {
+        let cron_job = json!({
+            "metadata": { "name": "c", "namespace": "n", "creationTimestamp": "1970-01-01T00:00:00Z" },
+            "spec": { "schedule": "0 6 * * *", "timeZone": zone, "suspend": suspend },
+            "status": { "lastScheduleTime": last_run },
+        });
+
+        let name = "kube_cronjob_next_schedule_time";
+        let series = expected.map(|second| format!("{name}{{namespace=n,cronjob=c}} {second}"));
+        check("cronjobs", cron_job, name, series.as_deref().as_slice());
+    }
+}

@@ -1,5 +1,6 @@
 //! Metrics of Deployments, ReplicaSets, StatefulSets, DaemonSets, Jobs, CronJobs and HorizontalPodAutoscalers.
 
+use api::cron::{self, Schedule};
 use api::kinds::cron_job::CRON_JOB;
 use api::kinds::daemon_set::DAEMON_SET;
 use api::kinds::deployment::DEPLOYMENT;
@@ -8,6 +9,7 @@ use api::kinds::job::JOB;
 use api::kinds::read::text;
 use api::kinds::replica_set::REPLICA_SET;
 use api::kinds::stateful_set::STATEFUL_SET;
+use api::meta::parse_time;
 use api_json::Value;
 
 use crate::read::{Read, Take, amount, conditions, labels, list, number, owners, statuses, truth};
@@ -186,8 +188,30 @@ pub(crate) const CRON_JOBS: KindMetrics = KindMetrics {
         ),
         Family::of("kube_cronjob_status_last_schedule_time", Read::At("/status/lastScheduleTime")),
         Family::of("kube_cronjob_status_last_successful_time", Read::At("/status/lastSuccessfulTime")),
+        Family::of(
+            "kube_cronjob_next_schedule_time",
+            Read::By(|object, take| {
+                if let Some(second) = next_schedule_time(object) {
+                    take(&[], second as f64);
+                }
+            }),
+        ),
     ]],
 };
+
+/// Returns the first scheduled time after the last run, in Unix seconds. It is in the past if the CronJob is late.
+fn next_schedule_time(cron_job: &Value) -> Option<i64> {
+    if cron_job["spec"]["suspend"] == true {
+        return None;
+    }
+
+    let zone = cron::zone(text(cron_job, "/spec/timeZone"))?;
+    let schedule = Schedule::parse(text(cron_job, "/spec/schedule"), &zone).ok()?;
+
+    let last_run = parse_time(text(cron_job, "/status/lastScheduleTime"));
+    let since = last_run.or_else(|| parse_time(text(cron_job, "/metadata/creationTimestamp")))?;
+    Some(schedule.next(since)?.as_second())
+}
 
 pub(crate) const AUTOSCALERS: KindMetrics = KindMetrics {
     kind: &HORIZONTAL_POD_AUTOSCALER,

@@ -167,3 +167,12 @@ fn samples_have_dashboard_labels() {
     assert_eq!(value(&[("__name__", "node_pressure_cpu_waiting_seconds_total")]), 1.5);
     assert!(all_samples.iter().all(|(labels, _)| labels.is_sorted()));
 }
+
+#[test]
+fn shared_claim_has_one_series_in_each_namespace() {
+    let mut stats = node_stats(10, 0);
+    stats.pods.push(Pod { name: "q".into(), ..stats.pods[0].clone() });
+    stats.pods.push(Pod { namespace: "other".into(), ..stats.pods[0].clone() });
+
+    assert_eq!(kubelet_metrics(&stats).matches("kubelet_volume_stats_used_bytes{").count(), 2);
+}
