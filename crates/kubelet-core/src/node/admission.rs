@@ -59,7 +59,10 @@ pub fn admit(pod: &Pod, others: &[Pod], node: &Node) -> Result<(), PodFailure> {
         let message = "Failed to admit pod as the OS field doesn't match node OS";
         return Err(rejection("PodOSNotSupported", message.to_owned()));
     }
-    if let Some(shortage) = insufficient_resource(pod, others, node) {
+
+    // A Node that was just created again, as after a restore, has pods before it has a status.
+    let knows_capacity = node.status().allocatable().contains_key("pods");
+    if knows_capacity && let Some(shortage) = insufficient_resource(pod, others, node) {
         return Err(rejection(&format!("OutOf{}", shortage.name), shortage.to_string()));
     }
 

@@ -46,6 +46,12 @@ fn admits_extended_resource_from_claim_after_device_plugin_is_removed() {
 }
 
 #[test]
+fn node_without_a_status_is_not_full() {
+    let node = json!({"metadata": {"name": "n1"}});
+    assert_eq!(admit(&pod(requesting("1", "1Mi")), &[], Node::of(&node)), Ok(()));
+}
+
+#[test]
 fn rejects_pods_that_exceed_allocatable() {
     check(requesting("1", "512Mi"), &[requesting("1", "512Mi")], Ok(()));
     let cpu = "Node didn't have enough resource: cpu, requested: 1500, used: 1000, capacity: 2000";
