@@ -173,9 +173,15 @@ impl Cluster {
         let node = &volume.node;
 
         let is_gone = volume.lost_for.is_some() || record.is_unusable();
-        if let Some(other) = self.node_with_newer_copy(name).filter(|_| is_gone) {
-            let message = format!("the cluster's state has it on node {node}, but it has since moved to node {other}");
-            let adopt = format!("run `mesh volume adopt {other}:volumes/{}`, which loses no writes", record.handle);
+        if let Some(copy) = self.newer_copy(name).filter(|_| is_gone) {
+            let other = &copy.node;
+            let (change, path) = match &copy.deleted_path {
+                Some(path) => ("been deleted on", path.clone()),
+                None => ("moved to", format!("volumes/{}", record.handle)),
+            };
+
+            let message = format!("the cluster's state has it on node {node}, but it has since {change} node {other}");
+            let adopt = format!("run `mesh volume adopt {other}:{path}`, which loses no writes");
             return Some(Finding::new(Topic::Data, message).with_fix(adopt));
         }
 

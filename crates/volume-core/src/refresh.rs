@@ -34,6 +34,10 @@ impl Cluster {
             if path != record.repository {
                 // A restored record is older than its repositories.
                 record.targets.iter_mut().for_each(Target::request_listing);
+
+                // It may also be older than a move. A new volume's record has no measurement yet.
+                let is_restored = Series::of(&record.repository).incarnation != series.incarnation;
+                record.is_unconfirmed |= is_restored && record.usage.is_some();
                 record.repository = path;
             }
 

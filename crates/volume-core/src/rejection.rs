@@ -88,6 +88,8 @@ pub enum Rejection {
     NewerReplica(String),
     #[error("node {0} has a newer copy, which `mesh volume list` shows with the command that adopts it")]
     NewerCopy(String),
+    #[error("it was not found since the cluster was restored or recovered, and may have moved to a former member")]
+    Unconfirmed,
     #[error(
         "{0} controls it and has other members that serve, so let its operator build a new one; see `mesh volume \
          list`. To use the backup anyway, name the claim and pass --force"

@@ -240,6 +240,9 @@ impl Cluster {
         if was_over != usage.is_over() || !is_close {
             changes.edit(self, name).usage = Some(usage);
         }
+        if !usage.is_missing {
+            changes.edit(self, name).is_unconfirmed = false;
+        }
         if usage.is_over() && !was_over {
             changes.warn(name, "VolumeSizeExceeded", health::over_size(&usage).to_string());
         }

@@ -134,18 +134,28 @@ impl Cluster {
     }
 
     fn find_newer_copy(&self, record: &Record, node: &str, survey: &Survey) -> Option<NewerCopy> {
-        let item = survey.items.iter().find(|item| item.kind == Kind::Live && item.name == record.handle)?;
-        let generation = item.generation.filter(|found| record.generation.is_some_and(|known| *found > known))?;
+        let known = record.generation?;
+        let copies = survey.items.iter().filter(|item| item.name == record.handle);
 
-        self.is_unexplained(node, item).then(|| NewerCopy { node: node.to_owned(), generation })
+        copies.filter(|item| self.is_unexplained(node, item)).find_map(|item| {
+            let node = node.to_owned();
+
+            // A restore has brought back the objects of a volume that was deleted, but not its directory.
+            if item.is_deleted && record.is_unconfirmed && !record.is_deleted {
+                return Some(NewerCopy { node, generation: known + 1, deleted_path: Some(item.path.clone()) });
+            }
+
+            let generation = item.generation.filter(|found| item.kind == Kind::Live && *found > known)?;
+            Some(NewerCopy { node, generation, deleted_path: None })
+        })
     }
 
-    /// Returns the member that has a later generation of a volume than its record knows.
-    pub(crate) fn node_with_newer_copy(&self, name: &str) -> Option<&str> {
+    /// Returns a member's copy of a volume that is later than its record knows.
+    pub(crate) fn newer_copy(&self, name: &str) -> Option<&NewerCopy> {
         let record = &self.records[name];
-        let copy = record.newer_copy.as_ref().filter(|copy| Some(copy.generation) > record.generation)?;
+        let copy = record.newer_copy.as_ref()?;
 
-        self.node(&copy.node).map(|_| copy.node.as_str())
+        (Some(copy.generation) > record.generation && self.node(&copy.node).is_some()).then_some(copy)
     }
 
     /// Adopts an unexplained item. A directory becomes the content of the volume `into`, or of the volume that it is

@@ -9,6 +9,7 @@ mod protection;
 mod recovery_steps;
 mod replica;
 mod restore;
+mod restored_cluster;
 mod schedule;
 mod snapshots;
 mod space;

@@ -64,6 +64,9 @@ pub struct Record {
     pub vanished: Option<Vanished>,
     /// The least generation of the current directory, or `None` to trust the directory that its node has.
     pub generation: Option<u64>,
+    /// Whether the record comes from a restored state, and its directory has not been found since.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_unconfirmed: bool,
     /// A copy on another node that was current later than this record knows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub newer_copy: Option<NewerCopy>,

@@ -26,7 +26,7 @@ pub(super) const DIR_BITS: u32 = 0o2770;
 /// Mode of the parent directory of the node's volumes, which only root may enter.
 const VOLUMES: u32 = 0o700;
 
-const MISSING: &str = "the volume's data is missing on this node. Restore it with `mesh volume restore`, or create the directory to start with an empty volume";
+const MISSING: &str = "the volume's data is missing on this node. Run `mesh volume list` to see how to recover it, or create the directory to start with an empty volume";
 
 /// Creates a volume's directory if `create` is set, and applies `fsGroup` recursively. This happens once per pod:
 /// `marker` is a directory in the pod's directory that is created afterwards. Blocking.

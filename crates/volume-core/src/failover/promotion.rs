@@ -87,6 +87,11 @@ pub(crate) fn check(cluster: &Cluster, name: &str) -> Result<(), Rejection> {
 
     if cluster.is_lost(name) {
         check_no_newer_copy(cluster, name)?;
+
+        // The node that it has moved to may not have rejoined yet.
+        if group.iter().any(|member| cluster.records[member].is_unconfirmed) {
+            return Err(Rejection::Unconfirmed);
+        }
     }
     if failover.source == Source::Replica {
         check_replica(cluster, name)?;
@@ -94,10 +99,10 @@ pub(crate) fn check(cluster: &Cluster, name: &str) -> Result<(), Rejection> {
     group.iter().try_for_each(|member| check_member(cluster, member, failover))
 }
 
-/// Keeps the records of a restored cluster from replacing a volume that has moved since, with a replica that has too.
-fn check_no_newer_copy(cluster: &Cluster, name: &str) -> Result<(), Rejection> {
-    match cluster.group(name).iter().find_map(|member| cluster.node_with_newer_copy(member)) {
-        Some(node) => Err(Rejection::NewerCopy(node.to_owned())),
+/// Keeps the records of a restored cluster from replacing a volume whose latest data is on a member's disk.
+pub(crate) fn check_no_newer_copy(cluster: &Cluster, name: &str) -> Result<(), Rejection> {
+    match cluster.group(name).iter().find_map(|member| cluster.newer_copy(member)) {
+        Some(copy) => Err(Rejection::NewerCopy(copy.node.clone())),
         None => Ok(()),
     }
 }

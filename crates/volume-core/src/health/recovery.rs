@@ -18,6 +18,10 @@ pub(super) fn finding(cluster: &Cluster, name: &str, mut message: String, repair
         Outlook::FailsOver { delay } => message += &format!("; it fails over if that lasts for {}", age(delay)),
         Outlook::Waits { reason } => {
             message.extend(reason.map(|reason| format!("; {reason}")));
+            if cluster.records[name].is_unconfirmed {
+                steps.push("rejoin the former members that still have their disks, which loses no writes".to_owned());
+            }
+
             match manual_step(cluster, name) {
                 Ok(step) => steps.push(step),
                 Err(obstacle) => {

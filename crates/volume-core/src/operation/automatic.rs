@@ -1,5 +1,5 @@
-//! Starts the operations that no user requests: a restore into a new volume or after a total loss, a failover, and
-//! the move of a volume whose node is going down or cannot run pods.
+//! Starts the operations that no user requests: a restore into a new volume or after a total loss, the return of a
+//! volume whose deletion was undone, a failover, and the move of a volume whose node is going down or cannot run pods.
 
 use super::start;
 use crate::RestoreOptions;
@@ -42,6 +42,11 @@ pub(super) fn next(cluster: &Cluster, name: &str, volume: &Volume, placement: &d
         return None;
     }
 
+    if let Some(path) = deleted_directory(cluster, name, volume) {
+        let started = start::adopt(cluster, name, &volume.node, path, false);
+        return Some(Step::Save(started.unwrap_or_else(|why| record_failure(cluster, name, &why))));
+    }
+
     let needs_failover = promotion::is_due(cluster, name);
     if recovery != Recovery::Necessary && !needs_failover && volume.source.is_none() {
         return leave_for_maintenance(cluster, name, placement).or_else(|| leave_unfit_node(cluster, name, placement));
@@ -59,13 +64,21 @@ pub(super) fn next(cluster: &Cluster, name: &str, volume: &Volume, placement: &d
         None if needs_failover && recovery != Recovery::Necessary => {
             promotion::start_automatic(cluster, name, placement)
         }
-        None => {
+        None => promotion::check_no_newer_copy(cluster, name).and_then(|()| {
             let options = RestoreOptions { force: true, ..RestoreOptions::default() };
             start::restore(cluster, name, &options, !cluster.is_up(&volume.node), placement)
-        }
+        }),
     };
 
     Some(Step::Save(started.unwrap_or_else(|why| record_failure(cluster, name, &why))))
+}
+
+/// Returns where a volume's node still keeps its directory, if a restore of the cluster has undone its deletion.
+///
+/// Another node's copy needs an operator, because any node could claim to have one.
+fn deleted_directory<'a>(cluster: &'a Cluster, name: &str, volume: &Volume) -> Option<&'a str> {
+    let copy = cluster.newer_copy(name).filter(|copy| copy.node == volume.node && cluster.is_up(&copy.node))?;
+    copy.deleted_path.as_deref().filter(|_| cluster.records[name].is_missing())
 }
 
 /// Spaces out attempts that fail. One from before an outage does not delay the failover.

@@ -7,7 +7,7 @@ use crate::RestoreOptions;
 use crate::backups::targets::search_new_bucket;
 use crate::changes::Changes;
 use crate::cluster::{Cluster, Placement, Volume};
-use crate::failover::replica;
+use crate::failover::{promotion, replica};
 use crate::record::{Backup, Location, Operation, Origin, Phase, Search, Target};
 use crate::rejection::Rejection;
 
@@ -140,6 +140,9 @@ pub(crate) fn restore(
         check_replaceable(cluster, member, options.force).map_err(|why| blame(cluster, name, member, why))?;
     }
     check_replica(cluster, name, options)?;
+    if !options.force {
+        promotion::check_no_newer_copy(cluster, name)?;
+    }
 
     let to = destination(cluster, name, options.to.as_deref(), placement)?;
 

@@ -109,8 +109,11 @@ pub struct Unschedulable {
 pub struct NewerCopy {
     /// The node that has it.
     pub node: String,
-    /// The generation of its directory.
+    /// The generation of its directory. A deleted copy counts as just newer than the record.
     pub generation: u64,
+    /// Where its node keeps it, if the volume was deleted after that backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deleted_path: Option<String>,
 }
 
 /// The writes that a failover left behind.
