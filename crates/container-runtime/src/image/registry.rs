@@ -53,7 +53,7 @@ pub(crate) enum Identity<'a> {
     Anonymous,
     /// Each host gets the credentials that the node has for it, if any.
     Node,
-    /// The registry and its mirrors all get these credentials, as in containerd.
+    /// The registry and its mirrors get these credentials, as in containerd. A mirror first gets the node's, if any.
     Given(&'a Credentials),
 }
 

@@ -63,6 +63,15 @@ impl FetchError {
         matches!(self, Self::Status { status, .. } if status.is_client_error() && !is_throttled(*status))
     }
 
+    /// Returns whether other credentials could help.
+    pub(super) fn is_denial(&self) -> bool {
+        match self {
+            Self::Status { status, .. } => matches!(*status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN),
+            Self::Token { cause, .. } => cause.is_rejection(),
+            _ => false,
+        }
+    }
+
     /// Converts this error to the failure of a pull of `reference`.
     pub(super) fn for_image(self, reference: &str) -> PullError {
         let reference = reference.to_owned();

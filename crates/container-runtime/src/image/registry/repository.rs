@@ -77,6 +77,8 @@ pub(super) struct Repository {
 struct Host {
     settings: RegistryHost,
     transport: Transport,
+    /// Whether it is the previous host with other credentials, and so of use only if that has denied access.
+    is_second_attempt: bool,
     /// The response to each server's last challenge. A redirect can lead to a server with its own tokens.
     authorizations: Mutex<HashMap<Origin, HeaderValue>>,
 }
@@ -86,14 +88,21 @@ impl Repository {
         let mut configured = sources.hosts(reference)?.into_iter().peekable();
         let mut hosts = Vec::new();
         while let Some(mut settings) = configured.next() {
+            let is_last = configured.peek().is_none();
+
+            // A pod's Secret is for the registry. A mirror sees it only if the node's credentials are not enough.
+            let is_second_attempt =
+                matches!(identity, Identity::Given(_)) && settings.is_mirror && settings.credentials.is_some();
+            if is_second_attempt {
+                hosts.push(Host::new(settings.clone(), is_last)?);
+            }
+
             settings.credentials = match identity {
                 Identity::Anonymous => None,
                 Identity::Node => settings.credentials,
                 Identity::Given(credentials) => Some(credentials.clone()),
             };
-
-            let transport = Transport::new(&settings, configured.peek().is_none())?;
-            hosts.push(Host { settings, transport, authorizations: Mutex::default() });
+            hosts.push(Host { is_second_attempt, ..Host::new(settings, is_last)? });
         }
 
         Ok(Self { reference: reference.clone(), hosts, serving_mirror: Mutex::default() })
@@ -109,10 +118,10 @@ impl Repository {
     pub(super) async fn request(&self, resource: Resource<'_>) -> Result<Response<Body>, FetchError> {
         let mut last_error = FetchError::NoHost;
         let mut failed_mirrors = Vec::new();
-        for host in &self.hosts {
+        for (index, host) in self.hosts.iter().enumerate() {
             let RegistryHost { base, is_mirror, pulls, resolves, .. } = &host.settings;
             let is_capable = if resource.digest().is_some() { pulls } else { resolves };
-            if !is_capable {
+            if !is_capable || (host.is_second_attempt && !last_error.is_denial()) {
                 continue;
             }
 
@@ -127,7 +136,10 @@ impl Repository {
                 Err(error) => last_error = error,
             }
 
-            if *is_mirror && failed_mirrors.len() < NAMED_MIRRORS_MAX {
+            // A registry can be its own mirror, which is how k3s selects plain HTTP. The last host's error then says
+            // only that it has no TLS.
+            let is_listed_as_mirror = *is_mirror || index + 1 < self.hosts.len();
+            if is_listed_as_mirror && failed_mirrors.len() < NAMED_MIRRORS_MAX {
                 failed_mirrors.push(format!("mirror {} failed: {last_error}", host.name()));
             }
 
@@ -234,6 +246,11 @@ impl Repository {
 }
 
 impl Host {
+    fn new(settings: RegistryHost, is_last: bool) -> io::Result<Self> {
+        let transport = Transport::new(&settings, is_last)?;
+        Ok(Self { settings, transport, is_second_attempt: false, authorizations: Mutex::default() })
+    }
+
     /// Returns the host's URL for a message.
     fn name(&self) -> String {
         let url = self.settings.base.parse().map(|base| redact(&base)).unwrap_or_default();

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use futures::TryStreamExt;
 use parking_lot::Mutex;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
@@ -258,20 +258,60 @@ async fn credentials_and_rewrites_of_a_mirror_do_not_reach_the_registry() {
         "mirrors": { "*": { "endpoint": [format!("https://{}", mirror.address)], "rewrite": { "^": "cache/" } } },
         "configs": { &mirror.address: config },
     });
-    let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&file, settings.to_string()).unwrap();
-
-    let sources = RegistrySources { dirs: Vec::new(), files: vec![file.path().to_owned()] };
+    let (sources, _file) = sources_with(&settings);
     let reference = image_format::reference::parse(&format!("{}/app:1", upstream.address)).unwrap();
-    for identity in [Identity::Anonymous, Identity::Given(&Credentials::default())] {
-        Registry::of(&reference, identity, &sources).unwrap().resolve("1").await.unwrap();
-        assert_saw_no_credentials(&mirror);
-    }
+    Registry::of(&reference, Identity::Anonymous, &sources).unwrap().resolve("1").await.unwrap();
+    assert_saw_no_credentials(&mirror);
 
     Registry::of(&reference, Identity::Node, &sources).unwrap().resolve("1").await.unwrap();
     let requests = mirror.requests.lock().concat();
     assert!(requests.contains(BASIC) && requests.contains("/v2/cache/app/manifests/1?ns="), "{requests}");
     assert_saw_no_credentials(&upstream);
+}
+
+/// Returns sources with this `registries.yaml`, and its file.
+fn sources_with(settings: &Value) -> (RegistrySources, tempfile::NamedTempFile) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, settings.to_string()).unwrap();
+
+    (RegistrySources { dirs: Vec::new(), files: vec![file.path().to_owned()] }, file)
+}
+
+#[tokio::test]
+async fn mirror_gets_a_pull_secret_only_after_denying_the_credentials_of_the_node() {
+    let pull_secret = Credentials { username: "u".into(), password: "secret".into(), identity_token: None };
+
+    for (status, gets_secret) in [(404, false), (403, true), (401, true)] {
+        let upstream = serve(|request, _| with_tokens(request)).await;
+        let mirror = serve(move |request, _| match request.contains("Basic ") {
+            true => plain(status, ""),
+            false => response(401, "WWW-Authenticate: Basic", ""),
+        });
+        let mirror = mirror.await;
+
+        let (sources, _file) = sources_with(&json!({
+            "mirrors": { "*": { "endpoint": [format!("http://{}", mirror.address)] } },
+            "configs": { &mirror.address: { "auth": { "username": "node", "password": "other" } } },
+        }));
+        let reference = image_format::reference::parse(&format!("{}/app:1", upstream.address)).unwrap();
+        Registry::of(&reference, Identity::Given(&pull_secret), &sources).unwrap().resolve("1").await.unwrap();
+
+        let requests = mirror.requests.lock().concat();
+        let node_credentials = http_client::basic_auth("node", "other");
+        assert!(requests.contains(node_credentials.to_str().unwrap()), "{requests}");
+        assert_eq!(requests.contains(BASIC), gets_secret, "{status}: {requests}");
+    }
+}
+
+#[tokio::test]
+async fn errors_include_that_of_a_registry_that_is_its_own_mirror() {
+    let registry = serve(|request, _| plain(if request.contains("/cache/") { 403 } else { 410 }, "")).await;
+    let endpoint = format!("http://{}/v2/cache", registry.address);
+    let (sources, _file) = sources_with(&json!({ "mirrors": { &registry.address: { "endpoint": [endpoint] } } }));
+
+    let reference = image_format::reference::parse(&format!("{}/app:1", registry.address)).unwrap();
+    let error = Registry::of(&reference, Identity::Node, &sources).unwrap().resolve("1").await.unwrap_err().to_string();
+    assert!(error.contains("410 Gone") && error.contains("403 Forbidden"), "{error}");
 }
 
 #[tokio::test]
@@ -286,9 +326,7 @@ async fn errors_name_the_mirror_that_failed() {
         let upstream = serve(move |_, _| plain(status, "")).await;
         let mirror = format!("http://{}", serve(move |_, _| from_mirror.clone()).await.address);
 
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&file, json!({ "mirrors": { "*": { "endpoint": [mirror] } } }).to_string()).unwrap();
-        let sources = RegistrySources { dirs: Vec::new(), files: vec![file.path().to_owned()] };
+        let (sources, _file) = sources_with(&json!({ "mirrors": { "*": { "endpoint": [mirror] } } }));
         let reference = image_format::reference::parse(&format!("{}/app:1", upstream.address)).unwrap();
 
         let registry = Registry::of(&reference, Identity::Anonymous, &sources).unwrap();
