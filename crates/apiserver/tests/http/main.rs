@@ -15,6 +15,7 @@ mod faulty;
 mod hardening;
 mod identity;
 mod limits;
+mod load_balancers;
 mod mock;
 mod monitoring;
 mod own_objects;

@@ -105,6 +105,25 @@ async fn new_port_is_not_served_on_addresses_that_were_assigned_for_another() {
 }
 
 #[tokio::test]
+async fn administrators_edit_takes_no_port_from_another_service() {
+    for (port, other_address, keeps_address) in
+        [(8100, NODE_IP, false), (8101, NODE_IP, true), (8100, "192.0.2.9", true)]
+    {
+        let (_server, admin, _) = start().await;
+        create_on_node(&admin, 8000).await;
+
+        let mut other = load_balancer(8100);
+        other["metadata"]["name"] = "b".into();
+        admin.create(&SERVICE, "default", &other).await.unwrap();
+        let status = json!({ "status": { "loadBalancer": { "ingress": [{ "ip": other_address }] } } });
+        admin.patch(&SERVICE, "default", "b", "status", &status, MergePatch).await.unwrap();
+
+        let edited = patch(&admin, load_balancer(port)).await.unwrap();
+        assert_eq!(edited["status"]["loadBalancer"] != json!({}), keeps_address, "{port} {other_address}");
+    }
+}
+
+#[tokio::test]
 async fn controller_lends_no_authority_to_a_deleted_gateway() {
     let (_server, admin, _) = start().await;
     let mut service = load_balancer(80);

@@ -6,6 +6,7 @@
 mod addresses;
 mod claims;
 pub(super) mod endpoints;
+mod ports;
 mod public;
 mod service;
 
@@ -49,6 +50,10 @@ pub(crate) fn admit(
         return Ok(());
     }
     if may_redirect_traffic(&cx, meta::namespace(new)) && !belongs_to_restricted_gateway(view, new) {
+        if claimant == Claimant::Service {
+            ports::warn_about_ingress_port(&cx, old.map(Service::of), Service::of(new));
+            ports::yield_taken_port(&cx, old, new);
+        }
         return Ok(());
     }
 

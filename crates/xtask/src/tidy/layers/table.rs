@@ -81,6 +81,7 @@ pub(super) const OURS: &[(&str, &[&str])] = &[
             "store",
             "auth",
             "clock",
+            "cluster-settings",
             "connection-budget",
             "monitoring-logs",
             "monitoring-tsdb",

@@ -1,4 +1,4 @@
-//! Reads which addresses belong to the cluster. Only a tenant's new claims pay for these scans.
+//! Reads which addresses belong to the cluster. Only new claims pay for these scans.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -6,7 +6,7 @@ use api_views::Service;
 use auth::exposure::{INGRESS_PORTS, RESTRICTED, is_restricted};
 use store::View;
 
-use super::{Context, addresses};
+use super::{Context, addresses, ports};
 use crate::status::ApiError;
 
 /// Checks a write by which a tenant adds a claim.
@@ -22,7 +22,7 @@ pub(super) fn restrict(cx: &Context<'_>, old: Option<&Service>, service: &mut Se
         return Err(forbidden(service, "it receives the traffic to port 80 or 443 of the nodes"));
     }
 
-    if adds_port(old, service) && has_shared_address(cx.view, service) {
+    if !ports::added_ports(Some(old), service).is_empty() && has_shared_address(cx.view, service) {
         // The new port may be someone else's, so the load balancer must assign the addresses again.
         service.status_mut().set_load_balancer(json!({}));
     }
@@ -61,11 +61,6 @@ fn receives_ingress_traffic(view: &View, service: &Service) -> bool {
 
     let nodes = addresses::of_nodes(view);
     addresses::of_load_balancer(service).any(|ip| nodes.contains(&ip))
-}
-
-fn adds_port(old: &Service, new: &Service) -> bool {
-    let existing: Vec<_> = old.spec().ports().iter().map(|port| (port.protocol(), port.port())).collect();
-    new.spec().ports().iter().any(|port| !existing.contains(&(port.protocol(), port.port())))
 }
 
 /// Returns whether a load balancer address of the Service also belongs to a node or to a Service in another namespace.
