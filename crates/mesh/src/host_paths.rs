@@ -1,6 +1,8 @@
 //! Records the paths that a node uses outside its data directory, so that `mesh uninstall` finds them whatever flags
 //! and configuration the node was started with.
 
+mod copies;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -8,6 +10,15 @@ use actors::Config;
 use anyhow::{Context, Result};
 use host_fs::atomic;
 use serde::{Deserialize, Serialize};
+
+use self::copies::Location;
+pub(crate) use self::copies::ensure_not_copied_under_pods;
+
+/// The container runtime's subdirectory of the state directory.
+pub(crate) const CONTAINERS: &str = "containers";
+
+/// Its subdirectory with an entry for each container that has not been cleaned up.
+const STREAMS: &str = "io";
 
 /// The name of the record in the data directory.
 const FILE: &str = "places.json";
@@ -21,6 +32,8 @@ const FORWARDING: [&str; 2] = ["/proc/sys/net/ipv4/ip_forward", "/proc/sys/net/i
 pub(crate) struct HostPaths {
     /// The node's name, which also names its cgroups.
     pub(crate) name: String,
+    /// Where the record was written, so that a copy of the data directory can be recognized.
+    pub(crate) data_dir: Option<Location>,
     /// The runtime state directory.
     pub(crate) state_dir: PathBuf,
     /// The directory for container logs.
@@ -51,6 +64,7 @@ impl HostPaths {
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         Self {
             name: config.name.clone(),
+            data_dir: None,
             state_dir: absolute(&config.state_dir),
             pod_logs: absolute(&config.pod_logs),
             device_plugins: absolute(&config.device_plugins),
@@ -76,14 +90,20 @@ impl HostPaths {
         }
     }
 
+    /// Returns whether the node has started containers since the last boot, and has not removed them.
+    pub(crate) fn may_have_containers(&self) -> bool {
+        fs::read_dir(self.state_dir.join(CONTAINERS).join(STREAMS)).is_ok_and(|mut entries| entries.next().is_some())
+    }
+
     /// Writes the record, if it has changed.
     pub(crate) fn save(&self, data_dir: &Path) -> Result<()> {
-        if Self::find(data_dir).as_ref() == Some(self) {
+        let record = Self { data_dir: Location::of(data_dir), ..self.clone() };
+        if Self::find(data_dir).as_ref() == Some(&record) {
             return Ok(());
         }
 
         let path = data_dir.join(FILE);
-        atomic::write(&path, &serde_json::to_vec_pretty(self)?, 0o644).with_context(|| path.display().to_string())
+        atomic::write(&path, &serde_json::to_vec_pretty(&record)?, 0o644).with_context(|| path.display().to_string())
     }
 }
 

@@ -40,7 +40,7 @@ use crate::check::machine::nearest;
 use crate::cli::NodeArgs;
 use crate::config;
 use crate::guard::{self, Guard};
-use crate::host_paths::HostPaths;
+use crate::host_paths::{HostPaths, ensure_not_copied_under_pods};
 use crate::systemd::Permanent;
 use health_checks::State;
 
@@ -172,6 +172,7 @@ async fn run(
 ) -> Result<()> {
     ensure_not_running(&config.data_dir).await?;
     ensure_writable(&config.data_dir)?;
+    ensure_not_copied_under_pods(&config)?;
     ensure_pod_port_is_free(&config).await?;
     crate::daemon::reset_umask(&config.data_dir)?;
 

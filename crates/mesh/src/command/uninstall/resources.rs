@@ -24,17 +24,11 @@ use volume_data::remove::remove;
 
 use super::report::UninstallReport;
 use super::volumes::kept_note;
-use crate::host_paths::{HostPaths, stop_forwarding};
+use crate::host_paths::{CONTAINERS, HostPaths, stop_forwarding};
 use crate::telemetry::chain;
 
 /// The directory that systemd creates for notes about former data directories.
 const NOTES: &str = "/var/lib/mesh-nodes";
-
-/// The subdirectory of the state directory for containers.
-const CONTAINERS: &str = "containers";
-
-/// The subdirectory of that with an entry for each container that has not been cleaned up.
-const STREAMS: &str = "io";
 
 /// The directories below `podLogs` that the kubelet creates for log collectors.
 const COLLECTED: [&str; 2] = ["containers", "pods"];
@@ -154,7 +148,7 @@ impl NodeResources {
         let Some(socket) = self.stopped_containerd() else { return Ok(()) };
 
         ensure!(
-            entries(&self.host_paths.state_dir.join(CONTAINERS).join(STREAMS)).is_empty(),
+            !self.host_paths.may_have_containers(),
             "containerd does not listen at {}, and the node's containers may still be running: start containerd or \
              reboot, and run this command again",
             socket.display()
