@@ -20,6 +20,7 @@ mod paths;
 pub mod readiness;
 mod registries;
 mod releases;
+mod settings;
 mod summary;
 #[cfg(test)]
 mod tests;

@@ -22,7 +22,7 @@ pub use super::host::KubeletHandles;
 use super::list::MemberHealth;
 use super::paths::PathChecker;
 use super::summary::{self, OverlayState};
-use super::{HealthList, PERIOD, dataplane, detours, host, readiness, registries, releases};
+use super::{HealthList, PERIOD, dataplane, detours, host, readiness, registries, releases, settings};
 
 /// How long a node may take to start, and a new member to become reachable.
 const START_TIME: Duration = Duration::from_secs(20);
@@ -140,6 +140,9 @@ impl Monitor {
         suspected.extend(port.into_iter().chain(host).chain(dataplane.problems));
         suspected.extend(detours);
         suspected.extend(registries::check(&node.config));
+
+        let ignored = members.feed.get().and_then(|feed| settings::check(&node.config, feed.cluster.as_ref()?));
+        health.problems.set("settings", Vec::from_iter(ignored));
 
         // The data plane has already waited for these to last.
         health.problems.set("traffic", dataplane.traffic);

@@ -1,7 +1,9 @@
-//! Finds the problems of objects that the whole cluster relies on: built-in StorageClasses and APIServices.
+//! Finds the problems of objects that the whole cluster relies on: built-in classes and APIServices.
 
 use api::kinds::Kind;
 use api::kinds::api_service::{API_SERVICE, AVAILABLE};
+use api::kinds::ingress::INGRESS;
+use api::kinds::ingress_class::{BUILT_IN_CLASS, INGRESS_CLASS};
 use api::kinds::persistent_volume::fit;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::read::text;
@@ -26,6 +28,7 @@ pub(crate) fn check(view: &View) -> Vec<Problem> {
         problems.extend(missing_class(name, &classes, list(view, &PERSISTENT_VOLUME_CLAIM)));
     }
 
+    problems.extend(missing_ingress_class(list(view, &INGRESS_CLASS), list(view, &INGRESS)));
     problems.extend(list(view, &API_SERVICE).filter_map(|api_service| unavailable_api(&api_service)));
     problems
 }
@@ -57,6 +60,26 @@ fn missing_class(name: &str, classes: &[Value], mut claims: impl Iterator<Item =
     let message = format!("StorageClass {name} is missing, so {}", consequences.join(", and "));
     let fix = "apply it again (see docs/reference/built-in-objects.md)";
     Some(Problem::warn("storage classes", message, fix).about(name).on(CLUSTER))
+}
+
+/// Reports the built-in IngressClass if it is missing, and an Ingress names it. Without such an Ingress, its deletion
+/// is the way to turn the built-in proxy off.
+fn missing_ingress_class(
+    mut classes: impl Iterator<Item = Value>,
+    mut ingresses: impl Iterator<Item = Value>,
+) -> Option<Problem> {
+    if classes.any(|class| meta::name(&class) == BUILT_IN_CLASS) {
+        return None;
+    }
+
+    let orphan = ingresses.find(|ingress| text(ingress, "/spec/ingressClassName") == BUILT_IN_CLASS)?;
+    let message = format!(
+        "IngressClass {BUILT_IN_CLASS} is missing, so its Ingresses are not served, such as {}/{}",
+        meta::namespace(&orphan),
+        meta::name(&orphan)
+    );
+    let fix = "apply it again (see docs/reference/built-in-objects.md), or give those Ingresses another class";
+    Some(Problem::warn("ingress classes", message, fix).about(BUILT_IN_CLASS).on(CLUSTER))
 }
 
 /// Reports an APIService whose server does not respond. It only warns, because the cluster itself works.
@@ -100,6 +123,20 @@ mod tests {
 
             let message = missing_class(name, &[class], std::iter::once(claim)).map(|problem| problem.message);
             assert_eq!(message, expected.map(|text| format!("StorageClass {name} is missing, so {text}")));
+        }
+    }
+
+    #[test]
+    fn missing_ingress_class_is_reported_while_an_ingress_names_it() {
+        for (present, named, is_reported) in
+            [("mesh", "mesh", false), ("other", "other", false), ("other", "mesh", true)]
+        {
+            let class = json!({ "metadata": { "name": present } });
+            let object =
+                json!({ "metadata": { "namespace": "a", "name": "web" }, "spec": { "ingressClassName": named } });
+
+            let problem = missing_ingress_class(std::iter::once(class), std::iter::once(object));
+            assert_eq!(problem.is_some_and(|problem| problem.message.ends_with("a/web")), is_reported, "{named}");
         }
     }
 
