@@ -129,7 +129,8 @@ fn blocked(node: &str, pods: IpNet, chains: &[ForwardChain]) -> Option<Problem> 
     let message = format!("the host's firewall drops or rejects forwarded pod traffic ({pods}); see the chain {place}");
 
     let fix = format!(
-        "on {node}, run `{}` and save the rules; with ufw or firewalld, follow `mesh check` there instead",
+        "on {node}, run `{}` and save the rules; each LoadBalancer, NodePort and host port needs one more (see \
+         docs/networking/pod-network.md); with ufw or firewalld, follow `mesh check` there instead",
         allow_commands(pods, chains)
     );
     Some(Problem::fail(CHECK, message, fix).about(pods.to_string()))
