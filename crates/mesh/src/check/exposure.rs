@@ -1,7 +1,7 @@
 //! Lists what the cluster serves on each public address, before any firewall.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use actors::Node;
 use health_checks::exposure::PublicAddress;
@@ -42,7 +42,10 @@ pub(super) fn gather(node: &Node, published: &[PublishedPort]) -> Vec<PublicAddr
         let name = member.map(|member| member.name.clone());
         let mut public = PublicAddress { address, node: name, ports: BTreeMap::new() };
         if let Some(member) = member {
-            add_member(&mut public, member, node.local.config.kubelet_listen.port(), &ingress_ports);
+            add_listeners(&mut public, &listeners(node, member));
+            if !member.pod_addresses.is_empty() {
+                add_proxy(&mut public, &ingress_ports);
+            }
         }
 
         let wildcards: &[Binding] = match member.filter(|member| !member.pod_addresses.is_empty()) {
@@ -72,25 +75,56 @@ fn add_published(public: &mut PublicAddress, published: &[PublishedPort], wildca
             Binding::Addresses(addresses) => addresses.contains(&public.address),
             binding => wildcards.contains(binding),
         };
-        if is_here {
+        if is_here && (entry.has_ipv6 || public.address.is_ipv4()) {
             public.add(&entry.owner, entry.port.clone());
         }
     }
 }
 
-/// Adds the ports of Mesh itpublic.
-fn add_member(public: &mut PublicAddress, member: &Member, kubelet_port: u16, ingress_ports: &BTreeSet<u16>) {
-    for address in &member.api_addresses {
-        public.add("API", format!("{}/tcp", address.port()));
-    }
-    for address in member.addresses.iter().chain(&member.pod_addresses) {
-        public.add("node-to-node traffic", address.port().to_string());
-    }
-    if member.pod_addresses.is_empty() {
-        return;
+/// The sockets of a member's own servers.
+struct Listeners {
+    api: Vec<SocketAddr>,
+    node_to_node: Vec<SocketAddr>,
+    kubelet: Option<SocketAddr>,
+}
+
+/// This node may listen in more IP families than it advertises. The other members' settings are unknown.
+fn listeners(node: &Node, member: &Member) -> Listeners {
+    let config = &node.local.config;
+    let runs_pods = !member.pod_addresses.is_empty();
+
+    let mut listeners = Listeners {
+        api: member.api_addresses.clone(),
+        node_to_node: [&member.addresses[..], &member.pod_addresses].concat(),
+        kubelet: runs_pods.then_some(config.kubelet_listen),
+    };
+    if member.id == node.local.id() {
+        listeners.api.push(config.api_listen);
+        listeners.node_to_node.push(config.listen);
+        listeners.node_to_node.extend(runs_pods.then_some(config.pods_listen));
     }
 
-    public.add("kubelet", format!("{kubelet_port}/tcp"));
+    listeners
+}
+
+fn add_listeners(public: &mut PublicAddress, listeners: &Listeners) {
+    // A socket on `[::]` accepts IPv4 too. A NAT can map any address of the family to the socket's.
+    let is_ipv4 = public.address.is_ipv4();
+    let accepts = |socket: &&SocketAddr| socket.is_ipv6() || is_ipv4;
+
+    for socket in listeners.api.iter().filter(accepts) {
+        public.add("API", format!("{}/tcp", socket.port()));
+    }
+    for socket in listeners.node_to_node.iter().filter(accepts) {
+        public.add("node-to-node traffic", socket.port().to_string());
+    }
+    for socket in listeners.kubelet.iter().filter(accepts) {
+        public.add("kubelet", format!("{}/tcp", socket.port()));
+    }
+}
+
+/// Adds the data plane's ports, which are open in both IP families.
+fn add_proxy(public: &mut PublicAddress, ingress_ports: &BTreeSet<u16>) {
     public.add("health check", "10256/tcp".to_owned());
     for port in ingress_ports {
         public.add("Ingresses and Gateways", format!("{port}/tcp"));
@@ -120,5 +154,29 @@ mod tests {
 
         let message = health_checks::exposure::finding(&public).unwrap().result.message;
         assert_eq!(message, "203.0.113.1 (cloud): Service a/game on 2456/udp, 30001/udp");
+    }
+
+    #[test]
+    fn ipv6_address_has_only_the_listeners_and_services_of_its_family() {
+        let address = "2001:db8::1".parse().unwrap();
+        let mut public = PublicAddress { address, node: Some("cloud".into()), ports: BTreeMap::new() };
+
+        let listeners = Listeners {
+            api: vec!["0.0.0.0:6443".parse().unwrap()],
+            node_to_node: vec!["[::]:7443".parse().unwrap(), "0.0.0.0:7444".parse().unwrap()],
+            kubelet: "0.0.0.0:10250".parse().ok(),
+        };
+        add_listeners(&mut public, &listeners);
+
+        for (name, families) in [("single", json!(["IPv4"])), ("dual", json!(["IPv4", "IPv6"]))] {
+            let service = json!({
+                "metadata": { "namespace": "a", "name": name },
+                "spec": { "ipFamilies": families, "ports": [{ "port": 80, "nodePort": 30001, "protocol": "TCP" }] },
+            });
+            add_published(&mut public, &of_service(&service.into(), false), &[Binding::AllNodes]);
+        }
+
+        let message = health_checks::exposure::finding(&public).unwrap().result.message;
+        assert_eq!(message, "2001:db8::1 (cloud): Service a/dual on 30001/tcp; node-to-node traffic on 7443");
     }
 }

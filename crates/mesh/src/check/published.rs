@@ -25,6 +25,8 @@ pub(super) struct PublishedPort {
     /// The object, such as `Service default/postgres`.
     pub(super) owner: String,
     pub(super) binding: Binding,
+    /// Whether it is published on IPv6 addresses too.
+    pub(super) has_ipv6: bool,
     /// Whether a firewall sees the traffic as forwarded, and not as input to the node.
     pub(super) is_forwarded: bool,
 }
@@ -54,6 +56,7 @@ pub(super) fn of_service(service: &Service, allows_external_ips: bool) -> Vec<Pu
         port: format!("{number}/{}", protocol.to_lowercase()),
         owner: format!("Service {}/{}", service.metadata().namespace(), service.metadata().name()),
         binding,
+        has_ipv6: spec.ip_families().iter().any(|family| *family == "IPv6"),
         // A Gateway's Service leads to the node's own proxy.
         is_forwarded: meta::label(service.as_value(), "mesh.dev/gateway").is_none(),
     };
@@ -70,7 +73,8 @@ pub(super) fn of_service(service: &Service, allows_external_ips: bool) -> Vec<Pu
 
     if spec.health_check_node_port() != 0 {
         let port = publish(spec.health_check_node_port(), "TCP", Binding::AllNodes);
-        ports.push(PublishedPort { owner: format!("health check of {}", port.owner), is_forwarded: false, ..port });
+        let owner = format!("health check of {}", port.owner);
+        ports.push(PublishedPort { owner, has_ipv6: true, is_forwarded: false, ..port });
     }
     ports
 }
@@ -89,6 +93,7 @@ fn of_pod(pod: &Pod) -> Vec<PublishedPort> {
             Ok(ip) if !ip.is_unspecified() => Binding::Addresses(vec![ip]),
             _ => Binding::ThisNode,
         },
+        has_ipv6: pod.spec().host_network() || pod.status().pod_ips().iter().any(|entry| entry.ip().contains(':')),
         is_forwarded: !pod.spec().host_network(),
     });
     published.collect()
