@@ -7,7 +7,7 @@ use admin_protocol::status::ApiProbes;
 use admin_protocol::status::{DataplaneStatus, MemberStatus, Status};
 use anyhow::{Result, anyhow};
 use health::readiness::why_not_ready;
-use membership_core::{Member, features, member, sites};
+use membership_core::{Member, Role, features, member, sites};
 use net_pod::dataplane::{DataplaneCommand, Report};
 use supervisor::Observation;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -46,7 +46,12 @@ pub(crate) async fn of(node: &Node, wait_seconds: Option<u64>) -> Result<Status>
 
         if status.why_not_ready.is_none() {
             let _ = timeout_at(deadline.min(Instant::now() + FIRST_OBJECTS_TIMEOUT), first_objects(node)).await;
-            return Ok(status);
+
+            // The wait may have brought a leader, or cost one.
+            let current = collect(node).await?;
+            if current.why_not_ready.is_none() {
+                return Ok(current);
+            }
         }
 
         let changed = async {
@@ -62,8 +67,14 @@ pub(crate) async fn of(node: &Node, wait_seconds: Option<u64>) -> Result<Status>
     }
 }
 
-/// Waits for the objects that a script uses right after a start: the default namespaces, and the Node's addresses.
+/// Waits for what a script uses right after a start: a leader, the default namespaces, and the Node's addresses.
 async fn first_objects(node: &Node) {
+    // A standby is ready as soon as it reaches a voter. A worker never learns of the leader.
+    let role = node.members.peers.load().get(node.local.id()).map(|peer| peer.role);
+    if role != Some(Role::Worker) {
+        let _ = node.store.raft.leadership().wait_for(|leadership| leadership.leader.is_some()).await;
+    }
+
     if node.store.raft.status().leader == Some(node.local.id()) {
         node.bootstrapped_api().await;
     }
