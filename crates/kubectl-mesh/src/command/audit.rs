@@ -72,10 +72,21 @@ pub(crate) async fn run(args: AuditArgs) -> Result<()> {
 
     match args.reader.output {
         Output::Json => events.iter().for_each(|event| println!("{}", printable(&event.to_string()))),
-        Output::Table if events.is_empty() => eprintln!("No audit events found."),
+        Output::Table if events.is_empty() => eprintln!("{}", nothing_found(args.object.as_deref())),
         Output::Table => println!("{}", table(&HEADER, events.iter().map(row))),
     }
     Ok(())
+}
+
+/// RBAC spells a subresource as `pods/exec`, and a user who searches for that must not conclude that nobody used it.
+fn nothing_found(object: Option<&str>) -> String {
+    match object.and_then(|object| object.split_once('/')) {
+        Some((resource, name)) => format!(
+            "No audit events found for {resource} with the name {name:?}. To see requests for a subresource such as \
+             exec, search for {resource} or {resource}/NAME."
+        ),
+        None => "No audit events found.".to_owned(),
+    }
 }
 
 fn path(args: &AuditArgs, resource: Option<&str>) -> String {
@@ -176,6 +187,12 @@ mod tests {
 
         event["annotations"]["mesh.dev/forwarded-by"] = "standby".into();
         assert_eq!(row(&event)[2], "standby");
+    }
+
+    #[test]
+    fn empty_result_says_how_the_argument_was_read() {
+        assert!(nothing_found(Some("pods/exec")).starts_with(r#"No audit events found for pods with the name "exec""#));
+        assert_eq!(nothing_found(Some("pods")), "No audit events found.");
     }
 
     #[test]

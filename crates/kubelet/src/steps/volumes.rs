@@ -1,6 +1,7 @@
 //! The steps that set up and remove a pod's volumes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::PathBuf;
 
 use kubelet_core::step::Prepare;
@@ -133,7 +134,7 @@ impl StepExecutor<'_> {
         blocking(move || {
             empty_dir::create(&root, medium, fs_group)?;
             atomic_writer::reserve(&root, &mount_points)?;
-            atomic_writer::write(&root, &payloads, fs_group)
+            atomic_writer::write(&root, &payloads, fs_group).map_err(|error| explain_full_tmpfs(error, medium))
         })
         .await?;
 
@@ -190,5 +191,29 @@ fn setup_failure(volume: &Volume, error: StepError) -> StepError {
         // These already name the volume and the operation.
         StepError::Csi(_) => error,
         _ => StepError::VolumeSetUp { volume: volume.name.clone(), cause: Box::new(error) },
+    }
+}
+
+/// A memory limit such as `100m` instead of `100Mi` would otherwise look like a full disk.
+fn explain_full_tmpfs(error: io::Error, medium: Medium) -> io::Error {
+    match medium {
+        Medium::Memory { size_bytes_max: Some(bytes) } if error.kind() == io::ErrorKind::StorageFull => {
+            let cause = format!("the volume is in memory, where the pod's memory limit allows it {bytes} bytes");
+            io::Error::new(error.kind(), format!("{error}: {cause}"))
+        }
+        _ => error,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn full_tmpfs_names_the_memory_limit() {
+        for (medium, names_limit) in [(Medium::Memory { size_bytes_max: Some(1) }, true), (Medium::Disk, false)] {
+            let message = explain_full_tmpfs(io::ErrorKind::StorageFull.into(), medium).to_string();
+            assert_eq!(message.contains("memory limit allows it 1 bytes"), names_limit, "{message}");
+        }
     }
 }

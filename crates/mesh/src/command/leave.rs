@@ -8,6 +8,7 @@ mod remains;
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Once;
 use std::time::Duration;
 
 use admin_protocol::Request;
@@ -156,6 +157,9 @@ async fn evacuate(args: &DrainArgs, data_dir: &Path) -> Result<()> {
         } else {
             request.hands_over = true;
             request.move_since = (!args.no_drain).then_some(pass.revision);
+            if request.move_since.is_some() {
+                announce_cordon();
+            }
         }
     }
 }
@@ -198,6 +202,10 @@ pub(super) async fn drain(args: &DrainArgs, target: &Target, node: Option<&str>)
     loop {
         let response = target.call_with_timeout(&request, PASS_TIMEOUT).await;
         let pass: Pass = response.context(format!("{outcome}, and its pods are still running"))?;
+        if !pass.left.is_empty() {
+            announce_cordon();
+        }
+
         progress.update(&pass).iter().for_each(|line| eprintln!("{line}"));
         if pass.left.is_empty() {
             return Ok(());
@@ -214,6 +222,14 @@ pub(super) async fn drain(args: &DrainArgs, target: &Target, node: Option<&str>)
         }
         sleep(pause).await;
     }
+}
+
+/// Says so once, and in advance, because an interrupted command cannot.
+fn announce_cordon() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        eprintln!("the node is cordoned; if you interrupt the command, repeat it or run `kubectl uncordon`")
+    });
 }
 
 /// Remembers which pods were already reported.
