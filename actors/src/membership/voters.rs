@@ -22,7 +22,7 @@ use node_base::audit::Auditor;
 use node_base::handles::{ClusterKey, LocalNode, Members, Store, request_id};
 use parking_lot::Mutex;
 use pki::cluster_key::TAKE_KEY;
-use store::{Guard, View};
+use store::{Guard, Storage, View};
 use supervisor::{Error, Next, Rules, Work};
 use tokio::time::timeout;
 use tracing::info;
@@ -99,6 +99,11 @@ impl Voters {
 
         if status.changing || members.is_empty() {
             return Ok(Next::After(CATCHING_UP));
+        }
+
+        // A leader that is cut off takes everyone else for dead, and can commit nothing.
+        if self.handles.store.raft.behind().is_some() {
+            return Ok(Next::After(PERIOD));
         }
 
         let dead = failures.replaceable(&quorum);
