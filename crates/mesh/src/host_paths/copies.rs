@@ -2,6 +2,7 @@
 //!
 //! A container's mounts follow the directory, not its path. Its pod would look healthy, and write to the old place.
 
+use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -11,19 +12,25 @@ use serde::{Deserialize, Serialize};
 
 use super::HostPaths;
 
-/// Where a data directory is.
+/// Changes with each boot.
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+
+/// Where a data directory is during one boot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Location {
     /// Without symlinks.
     path: PathBuf,
     device: u64,
     inode: u64,
+    boot: String,
 }
 
 impl Location {
     pub(super) fn of(dir: &Path) -> Option<Self> {
         let metadata = dir.metadata().ok()?;
-        Some(Self { path: dir.canonicalize().ok()?, device: metadata.dev(), inode: metadata.ino() })
+        let boot = fs::read_to_string(BOOT_ID).ok()?.trim().to_owned();
+
+        Some(Self { path: dir.canonicalize().ok()?, device: metadata.dev(), inode: metadata.ino(), boot })
     }
 
     /// One difference is not enough: a rename changes the path, a disk that was reconnected has another device number,
@@ -41,7 +48,10 @@ pub(crate) fn ensure_not_copied_under_pods(config: &Config) -> Result<()> {
     let (Some(original), Some(current)) = (&recorded.data_dir, Location::of(&config.data_dir)) else { return Ok(()) };
 
     let is_same_node = std::path::absolute(&config.state_dir).is_ok_and(|dir| dir == recorded.state_dir);
-    if is_same_node && original.is_other_directory(&current) && recorded.may_have_containers() {
+    // A state directory on a disk keeps the files of containers that a reboot has stopped.
+    let has_containers = original.boot == current.boot && recorded.may_have_containers();
+
+    if is_same_node && has_containers && original.is_other_directory(&current) {
         bail!(
             "{} is a copy of the data directory, and this node's containers still use the original ({}). Run `systemctl \
              disable --now mesh` and reboot, which stops them. If the original still exists, it has their latest \
@@ -55,34 +65,45 @@ pub(crate) fn ensure_not_copied_under_pods(config: &Config) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
     use crate::host_paths::{CONTAINERS, FILE, STREAMS};
 
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    enum Move {
+        Copy,
+        CopyWithoutContainers,
+        CopyAfterReboot,
+        Rename,
+    }
+
     #[test]
     fn copy_is_rejected_only_while_containers_are_left() {
-        for (is_copy, has_container, starts) in [(true, true, false), (true, false, true), (false, true, true)] {
+        for case in [Move::Copy, Move::CopyWithoutContainers, Move::CopyAfterReboot, Move::Rename] {
             let root = tempfile::tempdir().unwrap();
-            let old =
-                Config { data_dir: root.path().join("old"), state_dir: root.path().join("run"), ..Config::default() };
+            let state_dir = root.path().join("run");
+            let old = Config { data_dir: root.path().join("old"), state_dir, ..Config::default() };
             let new = Config { data_dir: root.path().join("new"), ..old.clone() };
 
             fs::create_dir(&old.data_dir).unwrap();
             HostPaths::before(&old).save(&old.data_dir).unwrap();
-            if has_container {
+            if case != Move::CopyWithoutContainers {
                 fs::create_dir_all(old.state_dir.join(CONTAINERS).join(STREAMS).join("id")).unwrap();
             }
+            assert!(ensure_not_copied_under_pods(&old).is_ok());
 
-            if is_copy {
-                fs::create_dir(&new.data_dir).unwrap();
-                fs::copy(old.data_dir.join(FILE), new.data_dir.join(FILE)).unwrap();
-                assert!(ensure_not_copied_under_pods(&old).is_ok());
-            } else {
-                fs::rename(&old.data_dir, &new.data_dir).unwrap();
+            let mut record = fs::read_to_string(old.data_dir.join(FILE)).unwrap();
+            if case == Move::CopyAfterReboot {
+                record = record.replace(fs::read_to_string(BOOT_ID).unwrap().trim(), "earlier");
             }
 
-            assert_eq!(ensure_not_copied_under_pods(&new).is_ok(), starts, "{is_copy} {has_container}");
+            if case == Move::Rename {
+                fs::rename(&old.data_dir, &new.data_dir).unwrap();
+            } else {
+                fs::create_dir(&new.data_dir).unwrap();
+                fs::write(new.data_dir.join(FILE), record).unwrap();
+            }
+
+            assert_eq!(ensure_not_copied_under_pods(&new).is_err(), case == Move::Copy, "{case:?}");
         }
     }
 }
