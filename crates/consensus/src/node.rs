@@ -325,6 +325,12 @@ impl Node {
         self.inner.transfer_leader(to).await
     }
 
+    /// Returns whether this node has reached a leader, or led a quorum, since it started. Until then, the leader in its
+    /// status is only the one that it followed before.
+    pub fn has_reached_leader(&self) -> bool {
+        self.inner.contact.last(&self.inner.raft).is_some()
+    }
+
     /// Returns this node's view of the Raft group.
     pub fn status(&self) -> Status {
         if self.inner.is_obsolete() {

@@ -31,7 +31,7 @@ pub fn why_not_ready(store: &Store, members: &Members, api: &LocalApi) -> Option
         Some(Role::Voter) if store.raft.behind().is_some() && raft.leader == Some(members.local_id) => {
             Some("it has lost its quorum as the leader; check that a majority of the voters is running")
         }
-        Some(Role::Voter) if store.raft.behind().is_some() => {
+        Some(Role::Voter) if store.raft.behind().is_some() || !store.raft.has_reached_leader() => {
             Some("the leader is unreachable; check that a majority of the voters is running")
         }
         Some(Role::Voter) if api.borrow().is_none() => Some("the API server is starting"),

@@ -14,26 +14,34 @@ use crate::node::Raft;
 
 /// Time of the last contact with a leader.
 #[derive(Debug)]
-pub(crate) struct LeaderContact(Mutex<Instant>);
+pub(crate) struct LeaderContact {
+    started: Instant,
+    last: Mutex<Option<Instant>>,
+}
 
 impl LeaderContact {
     pub(crate) fn new() -> Self {
-        Self(Mutex::new(Instant::now()))
+        Self { started: Instant::now(), last: Mutex::default() }
     }
 
     /// Records a contact now.
     pub(crate) fn record(&self) {
-        *self.0.lock() = Instant::now();
+        *self.last.lock() = Some(Instant::now());
     }
 
-    /// Returns the time since the last contact with a leader or, on the leader, with a quorum.
+    /// Returns the time since the last contact, or since the start if there was none.
     pub(crate) fn age(&self, raft: &Raft) -> Duration {
+        self.last(raft).unwrap_or(self.started).elapsed()
+    }
+
+    /// Returns the time of the last contact with a leader or, on the leader, with a quorum.
+    pub(crate) fn last(&self, raft: &Raft) -> Option<Instant> {
         // Remember the acknowledgement, so that the age continues from it after this node stops leading.
-        if let Some(acked) = quorum_acked(raft) {
-            let mut last = self.0.lock();
-            *last = (*last).max(acked);
-        }
-        self.0.lock().elapsed()
+        let acked = quorum_acked(raft);
+
+        let mut last = self.last.lock();
+        *last = (*last).max(acked);
+        *last
     }
 }
 

@@ -174,6 +174,24 @@ async fn node_without_quorum_serves_only_stale_reads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restarted_follower_does_not_take_its_stored_vote_for_contact() {
+    let mut cluster = Cluster::start(3).await;
+    let follower = cluster.nodes.remove(2);
+    let id = follower.id();
+    wait(|| follower.has_reached_leader()).await;
+    follower.shutdown().await;
+    drop(follower);
+
+    let alone = start_on(&Switchboard::default(), id, &cluster.disks[2], Config::default()).await;
+    assert!(!alone.has_reached_leader());
+    alone.shutdown().await;
+    drop(alone);
+
+    let back = start_on(&cluster.board, id, &cluster.disks[2], Config::default()).await;
+    wait(|| back.has_reached_leader()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_transfers_leadership_on_shutdown() {
     let mut cluster = Cluster::start(3).await;
     let old = cluster.leader().expect("there is a leader");
