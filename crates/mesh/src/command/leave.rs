@@ -228,7 +228,7 @@ pub(super) async fn drain(args: &DrainArgs, target: &Target, node: Option<&str>)
 fn announce_cordon() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        eprintln!("the node is cordoned; if you interrupt the command, repeat it or run `kubectl uncordon`")
+        eprintln!("cordoning the node; if you interrupt the command, repeat it or run `kubectl uncordon`");
     });
 }
 
