@@ -519,7 +519,9 @@ fn start_health(branch: &ActorSystem, wiring: &Wiring, kubelet: Option<&Arc<Kube
     );
     branch.reconciler(monitor::rules(), handles, monitor::Monitor::new);
 
-    let handles = wire!(wiring, health::fitness::Handles { store, api, health: wiring.health() });
+    let correction = wiring.clock_correction_sender.subscribe();
+    let handles =
+        wire!(wiring, health::fitness::Handles { store, api, health: wiring.health(), clock_correction: correction });
     branch.service("fitness", handles, health::fitness::follow);
     health::overflow::register(wiring.problems.clone(), wiring.endpoint.handlers());
 

@@ -9,12 +9,15 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use imbl::ordmap::DiffItem;
+use jiff::SignedDuration;
+use membership_core::Role;
 use membership_core::fitness::{ClusterSize, Damper, Ejections, Fault, Fitness};
 use membership_core::reachability::Layout;
 use net_cluster::NodeId;
 use net_cluster::gossip::Records;
 use node_base::handles::fitness::ClusterFitness;
 use node_base::handles::{LocalApi, Members, Store};
+use tokio::sync::watch;
 use tracing::info;
 
 use super::summary::{self, OWN_SECTION, Summary};
@@ -41,10 +44,11 @@ pub struct Handles {
     pub health: HealthList,
     pub store: Store,
     pub api: LocalApi,
+    pub clock_correction: watch::Receiver<SignedDuration>,
 }
 
 /// Keeps `MemberFitness` current until it is dropped.
-pub async fn follow(Handles { health, store, api }: Handles) {
+pub async fn follow(Handles { health, store, api, mut clock_correction }: Handles) {
     let members = &health.members;
     let handle = &members.liveness.fitness;
     let mut records = health.gossip.records();
@@ -66,6 +70,11 @@ pub async fn follow(Handles { health, store, api }: Handles) {
         unready_since = is_unready.then(|| unready_since.unwrap_or(now));
         let is_serving = unready_since.is_none_or(|since| now < since + UNREADY_GRACE);
         if !is_serving || (failing.contains(Fault::Overlay) && is_api_on_overlay(members)) {
+            failing.set(Fault::Api, true);
+        }
+
+        // A voter checks credentials by its own clock, and so rejects valid ones if the other voters outvote that.
+        if !clock_correction.borrow_and_update().is_zero() && is_voter(members) {
             failing.set(Fault::Api, true);
         }
 
@@ -94,6 +103,7 @@ pub async fn follow(Handles { health, store, api }: Handles) {
             _ = records.changed() => {}
             _ = found.changed() => {}
             _ = overlay_reports.changed() => {}
+            _ = clock_correction.changed() => {}
             () = clock::tick(if is_quiet { IDLE_PERIOD } else { BUSY_PERIOD }) => {}
         }
     }
@@ -102,6 +112,10 @@ pub async fn follow(Handles { health, store, api }: Handles) {
 /// Returns whether other nodes reach this one's API through the overlay, as they do in a cluster with NATs.
 pub(crate) fn is_api_on_overlay(members: &Members) -> bool {
     members.feed.get().is_some_and(|feed| feed.layout() != Layout::Flat)
+}
+
+fn is_voter(members: &Members) -> bool {
+    members.peers.load().get(members.local_id).is_some_and(|peer| peer.role == Role::Voter)
 }
 
 /// Returns whether the gossiped report of another member still counts.

@@ -32,6 +32,17 @@ fn cluster_recovers_from_clocks_that_were_ahead() {
         wait_for_status(&sandbox, |status| status.contains("the clock of node-1 is about 30 days ahead"))
     });
 
+    step("that voter gets no API clients", || {
+        let addresses = "get endpointslice kubernetes -o jsonpath={.endpoints[*].addresses[0]}";
+        let others = sandbox.newest("node-2");
+
+        eventually("the Service `kubernetes` has two endpoints", LIMIT, || {
+            let listed = others.prints(addresses, "", &[])?;
+            ensure!(listed.split_whitespace().count() == 2, "{listed}");
+            Ok(())
+        })
+    });
+
     step("with all clocks ahead, the CronJob runs and a pod gets a token", || {
         sandbox.chaos("clock node-2 --by 720h")?;
         sandbox.chaos("clock node-3 --by 720h")?;
