@@ -132,7 +132,7 @@ impl Clients {
             return self.recorder.record_attempt(client, sent, limited(self.call_pool()).await);
         }
 
-        // The outside client of the API borrows the token of any pod.
+        // The outside client of the API borrows the CA and the ConfigMap of any pod.
         let pod =
             if client.target.is_outside() { self.any_pod(EVERYWHERE) } else { self.pod(EVERYWHERE, &client.node) };
         let Some(pod) = pod else {

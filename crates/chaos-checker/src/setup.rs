@@ -56,6 +56,8 @@ pub(crate) struct Deployed {
     pub(crate) cluster_ips: BTreeMap<String, Ipv4Addr>,
     pub(crate) pool_address: Option<Ipv4Addr>,
     pub(crate) api_address: Option<SocketAddrV4>,
+    /// The credential of the API client outside the cluster. A pod's token would share the faults of its node.
+    pub(crate) outside_token: String,
     /// Why the volume is an ordinary local volume, if it is.
     pub(crate) why_no_failover: Option<&'static str>,
 }
@@ -121,7 +123,21 @@ pub(crate) fn deploy(api: &Api, settings: &Settings) -> Result<Deployed, Error> 
     let api_ip = cluster_ip(&api.get("/api/v1/namespaces/default/services/kubernetes")?.unwrap_or_default())?;
     let pool_address = pool::add(api, settings)?;
     let api_address = api_address::add(api, settings)?;
-    Ok(Deployed { run, api_ip, cluster_ips, pool_address, api_address, why_no_failover })
+    let outside_token = create_outside_account(api)?;
+    Ok(Deployed { run, api_ip, cluster_ips, pool_address, api_address, outside_token, why_no_failover })
+}
+
+/// Returns the token of a new ServiceAccount. It ends with the namespace.
+fn create_outside_account(api: &Api) -> Result<String, Error> {
+    /// Longer than any run.
+    const LIFETIME_SECONDS: u32 = 30 * 24 * 3600;
+
+    let accounts = format!("{CORE}/serviceaccounts");
+    api.create(&accounts, &json!({ "metadata": { "name": objects::OUTSIDE_ACCOUNT } }))?;
+
+    let request = json!({ "spec": { "expirationSeconds": LIFETIME_SECONDS } });
+    let issued = api.create(&format!("{accounts}/{}/token", objects::OUTSIDE_ACCOUNT), &request)?;
+    Ok(issued["status"]["token"].as_str().unwrap_or_default().to_owned())
 }
 
 /// Recreates the movable pod, if possible on this node.

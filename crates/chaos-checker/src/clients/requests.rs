@@ -31,11 +31,14 @@ const SERVICE_ACCOUNT: &str = "var/run/secrets/kubernetes.io/serviceaccount";
 impl Clients {
     pub(super) async fn request(&self, target: &Target, pod: &Pod) -> io::Result<Attempt> {
         match target {
-            Target::Api => self.write_to_api(pod, &pod.namespace(), (self.deployed.api_ip, 443).into()).await,
+            Target::Api => {
+                let token = pod.read(&format!("{SERVICE_ACCOUNT}/token"))?;
+                self.write_to_api(pod, &token, &pod.namespace(), (self.deployed.api_ip, 443).into()).await
+            }
             Target::ApiAddress => {
                 let lan = self.settings.lan.as_ref().ok_or(io::ErrorKind::Unsupported)?;
                 let address = self.deployed.api_address.ok_or(io::ErrorKind::Unsupported)?;
-                self.write_to_api(pod, &lan.namespace, address.into()).await
+                self.write_to_api(pod, &self.deployed.outside_token, &lan.namespace, address.into()).await
             }
             Target::Volume => self.write_to_volume(pod).await,
             Target::Service(backend) => self.call_service(pod, &app_of(backend), 0).await,
@@ -80,8 +83,7 @@ impl Clients {
     }
 
     /// Adds a key to the ConfigMap of the pod's node, so that a later write cannot hide the loss of an earlier one.
-    async fn write_to_api(&self, pod: &Pod, namespace: &Path, address: SocketAddr) -> io::Result<Attempt> {
-        let token = pod.read(&format!("{SERVICE_ACCOUNT}/token"))?;
+    async fn write_to_api(&self, pod: &Pod, token: &str, namespace: &Path, address: SocketAddr) -> io::Result<Attempt> {
         let trust = Trust::only(pod.read(&format!("{SERVICE_ACCOUNT}/ca.crt"))?.as_bytes());
         let tls = Tls::from(trust.map_err(io::Error::other)?);
 

@@ -126,6 +126,9 @@ pub(super) fn claim() -> Value {
     })
 }
 
+/// The ServiceAccount of the API client outside the cluster.
+pub(super) const OUTSIDE_ACCOUNT: &str = "outside";
+
 pub(super) fn role() -> Value {
     json!({
         "metadata": { "name": "writer" },
@@ -137,6 +140,9 @@ pub(super) fn role_binding() -> Value {
     json!({
         "metadata": { "name": "writer" },
         "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": "writer" },
-        "subjects": [{ "kind": "ServiceAccount", "name": "default", "namespace": NAME }],
+        "subjects": [
+            { "kind": "ServiceAccount", "name": "default", "namespace": NAME },
+            { "kind": "ServiceAccount", "name": OUTSIDE_ACCOUNT, "namespace": NAME },
+        ],
     })
 }
