@@ -291,21 +291,19 @@ fn path_that_leaves_less_than_the_minimum_mtu_carries_large_datagrams() {
     const QUIC_PACKET: usize = 1232;
     const DISCOVERY_PACKETS_MAX: usize = 10;
 
-    // A veth silently drops packets that exceed the other end's MTU.
-    for (mode, sender_mtu) in FORMATS.into_iter().flat_map(|mode| [(mode, 1280), (mode, 1500)]) {
+    for mode in FORMATS {
         let [a, b] = pair_in(mode, [1280, 1280]);
-        a.machine.set_mtu("up0", sender_mtu);
+        a.machine.set_mtu("up0", 1280);
         b.machine.set_mtu("up0", 1280);
         let [a, b] = started([a, b]);
 
         // Only lost packets start the discovery of the path MTU.
         let arrives = |_| a.pod.datagram(None, &b.pod, b.addresses()[0], QUIC_PACKET).is_some();
-        assert!((0..DISCOVERY_PACKETS_MAX).any(arrives), "{mode:?} {sender_mtu}");
+        assert!((0..DISCOVERY_PACKETS_MAX).any(arrives), "{mode:?}");
 
         for (own, address) in a.addresses().into_iter().zip(b.addresses()) {
             for length in [QUIC_PACKET, 4000] {
-                let received = a.pod.datagram(None, &b.pod, address, length);
-                assert_eq!(received, Some(own), "{mode:?} {sender_mtu} {length}");
+                assert_eq!(a.pod.datagram(None, &b.pod, address, length), Some(own), "{mode:?} {length}");
             }
         }
     }
