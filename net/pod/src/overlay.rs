@@ -208,6 +208,8 @@ pub struct Overlay {
     counters: Arc<Counters>,
     /// Weak, because the router holds the port.
     router: Weak<Router>,
+    #[cfg(test)]
+    engine: Weak<Engine>,
     stop: Option<oneshot::Sender<()>>,
     ended: watch::Receiver<bool>,
 }
@@ -246,8 +248,17 @@ impl Overlay {
 
         let panicked = |_| OverlayError::Thread(io::Error::other("it panicked"));
         // The outer error means that the thread died before it reported. The inner one is the error that it reported.
-        let Handles { paths, counters, router } = start_result.recv().map_err(panicked)??;
-        Ok(Self { paths, counters, router, stop: Some(stop), ended })
+        let handles = start_result.recv().map_err(panicked)??;
+
+        Ok(Self {
+            paths: handles.paths,
+            counters: handles.counters,
+            router: handles.router,
+            #[cfg(test)]
+            engine: handles.engine,
+            stop: Some(stop),
+            ended,
+        })
     }
 
     /// Watches which peers are reachable.
@@ -291,6 +302,8 @@ struct Handles {
     paths: Paths,
     counters: Arc<Counters>,
     router: Weak<Router>,
+    #[cfg(test)]
+    engine: Weak<Engine>,
 }
 
 /// Reports to [`Overlay::start`] whether the engine has started.
@@ -328,6 +341,8 @@ fn run(
             paths: engine.directory.paths.subscribe(),
             counters: engine.counters.clone(),
             router: Arc::downgrade(&engine.router),
+            #[cfg(test)]
+            engine: Arc::downgrade(&engine),
         }));
 
         let permanent = tokio::select! {

@@ -106,6 +106,12 @@ impl Slot {
         self.tunnel.load_full().filter(|tunnel| tunnel.is_open())
     }
 
+    /// Returns the instance ID of the process at the other end of the current tunnel.
+    #[cfg(test)]
+    pub(super) fn peer_instance(&self) -> Option<u64> {
+        self.origin.lock().map(|(origin, _)| origin.instance)
+    }
+
     /// Switches to a new tunnel unless the current one is preferred. Returns the tunnel that is not used, if any.
     pub(super) fn adopt(&self, me: NodeId, origin: Origin, tunnel: Arc<Tunnel>) -> Option<Arc<Tunnel>> {
         self.mark_alive();

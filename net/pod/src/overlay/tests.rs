@@ -126,6 +126,22 @@ impl Node {
         self.runtime.block_on(async { tokio::time::timeout(TIMEOUT, wait).await }).unwrap().unwrap();
         started.elapsed()
     }
+
+    /// Waits until this node's tunnel leads to the peer's current process. The path's state does not show that, because
+    /// it stays alive during a short restart.
+    fn await_tunnel(&self, peer: &Self) {
+        let instance = peer.overlay().engine.upgrade().unwrap().instance;
+        let slot = self.overlay().engine.upgrade().unwrap().directory.slot(peer.id()).unwrap();
+        let mut adopted = slot.adopted.subscribe();
+
+        // Not `wait_for`: it holds the channel's lock, and `Slot::adopt` takes the two locks in the other order.
+        let wait = async {
+            while slot.peer_instance() != Some(instance) {
+                adopted.changed().await.unwrap();
+            }
+        };
+        self.runtime.block_on(async { tokio::time::timeout(TIMEOUT, wait).await }).unwrap();
+    }
 }
 
 impl Drop for Node {
@@ -291,19 +307,23 @@ fn path_that_leaves_less_than_the_minimum_mtu_carries_large_datagrams() {
     const QUIC_PACKET: usize = 1232;
     const DISCOVERY_PACKETS_MAX: usize = 10;
 
-    for mode in FORMATS {
+    // A veth silently drops packets that exceed the other end's MTU.
+    for (mode, sender_mtu) in FORMATS.into_iter().flat_map(|mode| [(mode, 1280), (mode, 1500)]) {
         let [a, b] = pair_in(mode, [1280, 1280]);
-        a.machine.set_mtu("up0", 1280);
+        a.machine.set_mtu("up0", sender_mtu);
         b.machine.set_mtu("up0", 1280);
+        // Otherwise a large packet arrives whenever it shares a batch with another, before any discovery.
+        a.machine.disable_gso("up0");
         let [a, b] = started([a, b]);
 
         // Only lost packets start the discovery of the path MTU.
         let arrives = |_| a.pod.datagram(None, &b.pod, b.addresses()[0], QUIC_PACKET).is_some();
-        assert!((0..DISCOVERY_PACKETS_MAX).any(arrives), "{mode:?}");
+        assert!((0..DISCOVERY_PACKETS_MAX).any(arrives), "{mode:?} {sender_mtu}");
 
         for (own, address) in a.addresses().into_iter().zip(b.addresses()) {
             for length in [QUIC_PACKET, 4000] {
-                assert_eq!(a.pod.datagram(None, &b.pod, address, length), Some(own), "{mode:?} {length}");
+                let received = a.pod.datagram(None, &b.pod, address, length);
+                assert_eq!(received, Some(own), "{mode:?} {sender_mtu} {length}");
             }
         }
     }
@@ -368,7 +388,7 @@ fn restarted_peer_reconnects_before_path_is_dead() {
 
             let took = restarted.await_path(still.id(), PathState::Alive);
             eprintln!("reconnected after {took:?}");
-            still.await_path(restarted.id(), PathState::Alive);
+            still.await_tunnel(restarted);
             assert_eq!(restarted.pod.datagram(None, &still.pod, from, 100), Some(to));
             assert_eq!(still.pod.datagram(None, &restarted.pod, to, 100), Some(from));
         }

@@ -110,6 +110,14 @@ impl Machine {
         });
     }
 
+    /// Makes the kernel split GSO batches before a link. A veth passes a batch whatever the size of its segments.
+    pub(crate) fn disable_gso(&self, link: &str) {
+        self.run(|| {
+            let set = std::process::Command::new("ip").args(["link", "set", link, "gso_max_segs", "1"]).status();
+            assert!(set.unwrap().success());
+        });
+    }
+
     /// Routes an address or CIDR over a link.
     pub(crate) fn route(&self, link: &str, to: &str) {
         let to = to.parse().unwrap_or_else(|_| IpNet::from(parse(to)));
