@@ -305,7 +305,7 @@ fn start_membership(branch: &ActorSystem, wiring: &Wiring, wake: &mut WakeUps) {
 
     ping::register(wiring.store.clone(), wiring.endpoint.handlers());
 
-    let handles = wire!(wiring, clocks::Handles { node, members, endpoint, problems, clock_correction_sender });
+    let handles = wire!(wiring, clocks::Handles { node, members, endpoint, problems });
     branch.service("clocks", handles, clocks::run);
 
     let feed = MembershipFeed::new(wiring.store.clone(), wiring.members.clone());
@@ -519,9 +519,7 @@ fn start_health(branch: &ActorSystem, wiring: &Wiring, kubelet: Option<&Arc<Kube
     );
     branch.reconciler(monitor::rules(), handles, monitor::Monitor::new);
 
-    let correction = wiring.clock_correction_sender.subscribe();
-    let handles =
-        wire!(wiring, health::fitness::Handles { store, api, health: wiring.health(), clock_correction: correction });
+    let handles = wire!(wiring, health::fitness::Handles { store, api, health: wiring.health() });
     branch.service("fitness", handles, health::fitness::follow);
     health::overflow::register(wiring.problems.clone(), wiring.endpoint.handlers());
 

@@ -9,7 +9,6 @@ use container_runtime::ContainerRuntime;
 use diagnosis::applications::{ApplicationState, Applications};
 use health::{HealthList, Scanner};
 use ingress_core::gateway::GatewayEvaluator;
-use jiff::SignedDuration;
 use kubelet::pull_records::PullRecords;
 use monitoring::history::{self, LocalHistory};
 use monitoring::metrics;
@@ -88,8 +87,6 @@ pub(super) struct Wiring {
     pub(super) gateway_evaluator_sender: Sender<GatewayEvaluator>,
     /// The requested ACME certificates, as computed by a voter.
     pub(super) requested_certificates_sender: Sender<Arc<RequestedCertificates>>,
-    /// How far this node's clock is behind a majority of the voters. Zero unless they outvote it.
-    pub(super) clock_correction_sender: Sender<SignedDuration>,
     pub(super) duplicate_sender: Sender<Option<Duplicate>>,
     /// Notified when a volume task that this node started as the leader has ended.
     pub(super) task_ended_sender: Sender<()>,
@@ -141,7 +138,6 @@ impl Wiring {
             route_problems_sender: Sender::default(),
             gateway_evaluator_sender: Sender::default(),
             requested_certificates_sender: Sender::default(),
-            clock_correction_sender: Sender::default(),
             duplicate_sender: Sender::default(),
             task_ended_sender: Sender::default(),
         }
@@ -244,13 +240,7 @@ impl Wiring {
     pub(super) fn snapshot_sources(&self) -> SnapshotSources {
         wire!(
             self,
-            SnapshotSources {
-                store,
-                api,
-                cluster: self.cluster(),
-                gateway_evaluator: self.gateway_evaluator(),
-                clock_correction: Reader::of(&self.clock_correction_sender)
-            }
+            SnapshotSources { store, api, cluster: self.cluster(), gateway_evaluator: self.gateway_evaluator() }
         )
     }
 

@@ -17,7 +17,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use jiff::{SignedDuration, Timestamp};
 use rustls::pki_types::UnixTime;
 use rustls::time_provider::TimeProvider;
-pub use steps::{resume, safe_age, set_in_doubt, steps, timeline};
+pub use steps::{resume, safe_age, set_correction, set_in_doubt, steps, timeline};
 pub use tick::{enable_grid, on_grid, scan_period, tick, tick_after, until_tick};
 pub use timeline::{EARLIEST, TOLERANCE, Timeline};
 

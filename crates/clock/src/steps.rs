@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use tokio::sync::watch;
 
 use crate::Timeline;
@@ -43,6 +43,15 @@ pub fn resume(last_run: Timestamp) {
 /// Records whether other nodes contradict this clock.
 pub fn set_in_doubt(is_in_doubt: bool) {
     update(|timeline| timeline.set_in_doubt(is_in_doubt));
+}
+
+/// Records how far a majority of the voters was ahead of the clock in `reading`. Does nothing if it has stepped since.
+pub fn set_correction(reading: &Timeline, correction: SignedDuration) {
+    update(|timeline| {
+        if timeline.step_count() == reading.step_count() {
+            timeline.set_correction(correction);
+        }
+    });
 }
 
 fn update(change: impl FnOnce(&mut Timeline)) {

@@ -19,6 +19,9 @@ const RESTART_MAX: SignedDuration = SignedDuration::from_mins(10);
 /// How long after a start nothing is deleted by age, which gives a time service the chance to set the clock.
 const START_HOLD: Duration = Duration::from_secs(600);
 
+/// How long after a step the clock may not have been compared with those of the other nodes.
+const COMPARISON_TIME: Duration = Duration::from_secs(5);
+
 /// The number of steps that are remembered.
 const STEPS_MAX: usize = 32;
 
@@ -42,12 +45,21 @@ pub struct Timeline {
     shift: SignedDuration,
     /// The uptime at which the clock came into doubt.
     doubted_at: Option<Duration>,
+    /// How far the clock is behind a majority of the voters. Zero unless they have outvoted it since its last step.
+    correction: SignedDuration,
 }
 
 impl Timeline {
     pub(crate) fn new(now: Timestamp) -> Self {
-        let shift = SignedDuration::ZERO;
-        Self { now, uptime: Duration::ZERO, steps: Vec::new(), step_count: 0, shift, doubted_at: None }
+        Self {
+            now,
+            uptime: Duration::ZERO,
+            steps: Vec::new(),
+            step_count: 0,
+            shift: SignedDuration::ZERO,
+            doubted_at: None,
+            correction: SignedDuration::ZERO,
+        }
     }
 
     /// Records a reading of both clocks.
@@ -62,6 +74,7 @@ impl Timeline {
             self.steps.push(Step { uptime, from: expected, to: now });
             self.step_count += 1;
             self.shift += jump;
+            self.correction = SignedDuration::ZERO;
         }
 
         self.now = now;
@@ -79,6 +92,10 @@ impl Timeline {
 
     pub(crate) fn set_in_doubt(&mut self, is_in_doubt: bool) {
         self.doubted_at = is_in_doubt.then(|| self.doubted_at.unwrap_or(self.uptime));
+    }
+
+    pub(crate) fn set_correction(&mut self, correction: SignedDuration) {
+        self.correction = correction;
     }
 
     /// Returns the time of this reading.
@@ -121,6 +138,24 @@ impl Timeline {
     #[must_use]
     pub fn is_in_doubt(&self) -> bool {
         self.doubted_at.is_some() || self.now < EARLIEST
+    }
+
+    /// Returns whether a majority of the voters agrees on another time.
+    #[must_use]
+    pub fn is_outvoted(&self) -> bool {
+        !self.correction.is_zero()
+    }
+
+    /// Converts a time of this clock to that of the voters, if they outvote it.
+    #[must_use]
+    pub fn corrected(&self, time: Timestamp) -> Timestamp {
+        time.checked_add(self.correction).unwrap_or(time)
+    }
+
+    /// Returns how much longer the other nodes may take to contradict a recent step. Zero if there is none.
+    #[must_use]
+    pub fn settles_in(&self) -> Duration {
+        if self.step_count == 0 { Duration::ZERO } else { COMPARISON_TIME.saturating_sub(self.steady_for()) }
     }
 
     /// Converts the stored time of a past event to the present clock, so that steps do not count toward its age.
@@ -237,6 +272,22 @@ mod tests {
             let timeline = timeline(0, errors);
             assert_eq!(timeline.ago(timeline.safe_age(Duration::from_secs(1500))), at(oldest_retained), "{case}");
         }
+    }
+
+    #[test]
+    fn step_discards_the_correction_and_needs_time_to_settle() {
+        let mut timeline = timeline(0, &[0]);
+        assert_eq!(timeline.settles_in(), Duration::ZERO);
+
+        timeline.advance(at(MONTH), Duration::ZERO);
+        timeline.set_correction(SignedDuration::from_secs(-MONTH));
+        timeline.advance(at(MONTH + 2), Duration::from_secs(2));
+        assert_eq!(timeline.corrected(timeline.now()), at(2));
+        assert_eq!(timeline.settles_in(), Duration::from_secs(3));
+
+        timeline.advance(at(9), Duration::from_secs(9));
+        assert!(!timeline.is_outvoted());
+        assert_eq!(timeline.corrected(timeline.now()), at(9));
     }
 
     #[test]

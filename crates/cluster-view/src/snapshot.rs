@@ -12,7 +12,7 @@ use clock::Timeline;
 use controllers::view::Calendar;
 use controllers::{Change, Cluster, Object};
 use ingress_core::gateway::GatewayEvaluator;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use membership_core::member;
 use node_base::handles::{LocalApi, Reader, Store};
 use parking_lot::Mutex;
@@ -36,7 +36,6 @@ pub struct SnapshotSources {
     pub api: LocalApi,
     pub cluster: ClusterReader,
     pub gateway_evaluator: Reader<GatewayEvaluator>,
-    pub clock_correction: Reader<SignedDuration>,
 }
 
 #[derive(Debug)]
@@ -226,10 +225,8 @@ impl controllers::View for Snapshot<'_> {
             return None;
         }
 
-        let correction = self.sources.clock_correction.get();
-        let corrected = |time: Timestamp| time.checked_add(correction).unwrap_or(time);
         let steady_since = self.timeline.ago(steady_for).max(self.term_began);
-        Some(Calendar { now: corrected(now), steady_since: corrected(steady_since) })
+        Some(Calendar { now: self.timeline.corrected(now), steady_since: self.timeline.corrected(steady_since) })
     }
 
     fn failure(&self) -> Option<&str> {

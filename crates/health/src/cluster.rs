@@ -21,10 +21,6 @@ use super::summary::{self, CLUSTER_SECTION};
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long after a step of this node's clock no backup counts as overdue. The clock is compared with the others'
-/// meanwhile.
-const STEP_PAUSE: Duration = Duration::from_secs(5);
-
 /// The share of the storage limit at which to warn, in percent.
 const STORED_WARNING_PERCENT: u64 = 80;
 
@@ -110,8 +106,7 @@ impl Scanner {
 /// Returns whether this node's clock is steady and not in doubt. If it were ahead, every backup would look overdue.
 fn trusts_local_clock() -> bool {
     let timeline = clock::timeline();
-    let has_just_stepped = timeline.step_count() > 0 && timeline.steady_for() < STEP_PAUSE;
-    !has_just_stepped && !timeline.is_in_doubt()
+    timeline.settles_in().is_zero() && !timeline.is_in_doubt()
 }
 
 /// Returns `false` if the leader reports that its clock is wrong. The leader dates the backups. If its clock is behind,

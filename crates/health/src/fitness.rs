@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use imbl::ordmap::DiffItem;
-use jiff::SignedDuration;
 use membership_core::Role;
 use membership_core::fitness::{ClusterSize, Damper, Ejections, Fault, Fitness};
 use membership_core::reachability::Layout;
@@ -17,7 +16,6 @@ use net_cluster::NodeId;
 use net_cluster::gossip::Records;
 use node_base::handles::fitness::ClusterFitness;
 use node_base::handles::{LocalApi, Members, Store};
-use tokio::sync::watch;
 use tracing::info;
 
 use super::summary::{self, OWN_SECTION, Summary};
@@ -44,11 +42,10 @@ pub struct Handles {
     pub health: HealthList,
     pub store: Store,
     pub api: LocalApi,
-    pub clock_correction: watch::Receiver<SignedDuration>,
 }
 
 /// Keeps `MemberFitness` current until it is dropped.
-pub async fn follow(Handles { health, store, api, mut clock_correction }: Handles) {
+pub async fn follow(Handles { health, store, api }: Handles) {
     let members = &health.members;
     let handle = &members.liveness.fitness;
     let mut records = health.gossip.records();
@@ -74,7 +71,7 @@ pub async fn follow(Handles { health, store, api, mut clock_correction }: Handle
         }
 
         // A voter checks credentials by its own clock, and so rejects valid ones if the other voters outvote that.
-        if !clock_correction.borrow_and_update().is_zero() && is_voter(members) {
+        if clock::timeline().is_outvoted() && is_voter(members) {
             failing.set(Fault::Api, true);
         }
 
@@ -103,7 +100,6 @@ pub async fn follow(Handles { health, store, api, mut clock_correction }: Handle
             _ = records.changed() => {}
             _ = found.changed() => {}
             _ = overlay_reports.changed() => {}
-            _ = clock_correction.changed() => {}
             () = clock::tick(if is_quiet { IDLE_PERIOD } else { BUSY_PERIOD }) => {}
         }
     }

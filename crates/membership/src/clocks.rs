@@ -17,7 +17,6 @@ use net_cluster::Endpoint;
 use node_base::config::Config;
 use node_base::handles::problems::Problems;
 use node_base::handles::{LocalNode, Members};
-use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::warn;
 
@@ -43,8 +42,6 @@ pub struct Handles {
     pub members: Members,
     pub endpoint: Endpoint,
     pub problems: Arc<Problems>,
-    /// How far this node's clock is behind a majority of the voters. Zero unless they outvote it.
-    pub clock_correction_sender: watch::Sender<SignedDuration>,
 }
 
 /// Takes the time at which this node last ran from its files. Call this before anything writes to them.
@@ -101,7 +98,7 @@ async fn compare(handles: &Handles) {
 
         let voters: Vec<NodeId> = members.peers.load().voters().map(|peer| peer.id).collect();
         let verdict = Verdict::of(timeline.now(), timeline.last_step(), voters.contains(&members.local_id), &readings);
-        handles.clock_correction_sender.send_replace(verdict::correction(timeline.now(), voters.len(), &readings));
+        clock::set_correction(&timeline, verdict::correction(timeline.now(), voters.len(), &readings));
 
         // The other node gets one round to find that its own clock is the wrong one.
         let is_differing = matches!(verdict, Verdict::Differs { .. });

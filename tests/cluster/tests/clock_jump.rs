@@ -20,12 +20,16 @@ const AHEAD: &str = "--insecure-skip-tls-verify";
 fn cluster_recovers_from_clocks_that_were_ahead() {
     let sandbox = Sandbox::start("clock-jump", 3).unwrap();
     let kubectl = sandbox.newest("node-1");
+    let others = sandbox.newest("node-2");
 
-    step("one Job runs, and another has finished", || {
+    step("a pod and a Job run, and another Job has finished", || {
         kubectl.prints("apply -f -", BEFORE, &[])?;
         kubectl.becomes("get job running -o jsonpath={.status.ready}", &["1"], LIMIT)?;
+        kubectl.becomes("get pod resident", &["Running"], LIMIT)?;
         kubectl.becomes("get job finished", &["Complete"], LIMIT).map(drop)
     });
+
+    let first_token = read_token(&others, "resident").unwrap();
 
     step("a node whose clock jumps is named by another", || {
         sandbox.chaos("clock node-1 --by 720h")?;
@@ -34,13 +38,21 @@ fn cluster_recovers_from_clocks_that_were_ahead() {
 
     step("that voter gets no API clients", || {
         let addresses = "get endpointslice kubernetes -o jsonpath={.endpoints[*].addresses[0]}";
-        let others = sandbox.newest("node-2");
 
         eventually("the Service `kubernetes` has two endpoints", LIMIT, || {
             let listed = others.prints(addresses, "", &[])?;
             ensure!(listed.split_whitespace().count() == 2, "{listed}");
             Ok(())
         })
+    });
+
+    step("its pod's new token is valid for the other voters", || {
+        let renewed = eventually("the token is renewed", LIMIT, || {
+            let token = read_token(&others, "resident")?;
+            ensure!(token != first_token, "it is unchanged");
+            Ok(token)
+        })?;
+        review(&others, &renewed)
     });
 
     step("with all clocks ahead, the CronJob runs and a pod gets a token", || {
@@ -54,7 +66,7 @@ fn cluster_recovers_from_clocks_that_were_ahead() {
 
     step("after the correction, the token is replaced and the CronJob runs again", || {
         sandbox.chaos("heal")?;
-        eventually("the pod's token is accepted", LIMIT, || review_token(&kubectl))?;
+        eventually("the pod's token is accepted", LIMIT, || review(&kubectl, &read_token(&kubectl, "app")?))?;
         wait_for_schedule(&kubectl, |hours_ahead| hours_ahead == 0)?;
         wait_for_status(&sandbox, |status| !status.contains("the clock of"))
     });
@@ -84,8 +96,11 @@ fn wait_for_schedule(kubectl: &Kubectl, is_expected: fn(i64) -> bool) -> Result<
     })
 }
 
-fn review_token(kubectl: &Kubectl) -> Result<()> {
-    let token = kubectl.prints("exec app -- cat /var/run/secrets/kubernetes.io/serviceaccount/token", "", &[])?;
+fn read_token(kubectl: &Kubectl, pod: &str) -> Result<String> {
+    kubectl.prints(&format!("exec {pod} -- cat /var/run/secrets/kubernetes.io/serviceaccount/token"), "", &[])
+}
+
+fn review(kubectl: &Kubectl, token: &str) -> Result<()> {
     let review =
         json!({ "apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": { "token": token.trim() } });
 

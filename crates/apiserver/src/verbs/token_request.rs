@@ -57,7 +57,11 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
         spec.seconds = max_seconds;
     }
 
-    let token = mint(shared, &request, &view, &account, &mut spec)?;
+    // The other voters check the token by their own clocks.
+    let timeline = clock::timeline();
+    let issued_at = timeline.corrected(timeline.now());
+    let token = mint(shared, &request, &view, &account, &mut spec, issued_at)?;
+
     // Admission can take long enough for the signing key to be replaced.
     if request.lifetime.is_withdrawn().await {
         return Err(ApiError::unauthorized());
@@ -65,7 +69,7 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
 
     token_request["spec"]["expirationSeconds"] = json!(spec.seconds);
     token_request["status"] =
-        json!({ "token": token, "expirationTimestamp": meta::time(expiry(request.now, spec.seconds)) });
+        json!({ "token": token, "expirationTimestamp": meta::time(expiry(issued_at, spec.seconds)) });
     Ok(Reply::created(Object::Served(token_request)))
 }
 
@@ -110,6 +114,7 @@ fn mint(
     view: &View,
     account: &Value,
     spec: &mut TokenSpec,
+    issued_at: Timestamp,
 ) -> Result<String, ApiError> {
     let target = &request.target;
     let mut node = None;
@@ -138,7 +143,7 @@ fn mint(
     }
 
     let id = uuid::Uuid::new_v4().to_string();
-    let mut claims = spec.claims(&target.namespace, reference_to(account), node, &id, request.now.as_second());
+    let mut claims = spec.claims(&target.namespace, reference_to(account), node, &id, issued_at.as_second());
 
     // The CIS benchmark forbids the extension.
     if !hardening::is_on(view) {

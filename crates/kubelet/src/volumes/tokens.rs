@@ -72,7 +72,12 @@ pub(crate) async fn get(
 
     let token = match in_volume {
         Some(current) if !request.renew && !current.bytes.is_empty() => current,
-        Some(current) => fetch().await.unwrap_or_else(|error| current.not_renewed(error)),
+        Some(current) => {
+            // A jump of the clock makes every token due. Until the other voters have outvoted it, this node's API server
+            // would date the new ones wrongly.
+            sleep(clock::timeline().settles_in()).await;
+            fetch().await.unwrap_or_else(|error| current.not_renewed(error))
+        }
         // If the saved copy is lost too, the fallback is an empty token. It is used only while the API is unreachable,
         // when no token would be of use.
         None => match saved.load().or_else(|| Some(VolumeToken::new(Vec::new(), validity?))) {

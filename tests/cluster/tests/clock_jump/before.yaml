@@ -31,3 +31,10 @@ spec:
         spec:
           restartPolicy: Never
           containers: [{ name: main, image: "mesh.test/busybox:1", command: ["true"] }]
+---
+apiVersion: v1
+kind: Pod
+metadata: { name: resident }
+spec:
+  nodeName: node-1
+  containers: [{ name: main, image: "mesh.test/busybox:1", command: [sleep, "9999"] }]
