@@ -22,7 +22,7 @@ thread_local! {
 /// Returns an object's key, in the layout of [`api::key`]. All versions of a kind share it.
 ///
 /// # Panics
-/// If the kind is not stored. Callers check [`Kind::storage`] first.
+/// If the kind is not stored. Callers check [`Kind::storage_prefix`] first.
 #[must_use]
 pub fn key(kind: &Kind, namespace: &str, name: &str) -> Key {
     let prefix = kind.storage_prefix().expect("only stored kinds have keys");

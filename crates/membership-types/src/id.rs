@@ -151,7 +151,7 @@ pub enum VoterPreference {
     /// It never becomes a voter.
     Never,
     /// It joined with a worker-only token and cannot become a voter, whatever it requests. Supported from
-    /// [`crate::features::TRUST`] on.
+    /// the feature level `TRUST` on.
     Barred,
 }
 

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 /// How a member is connected. The default describes a member on a plain network. Any other value needs the feature
-/// level [`crate::features::RELAYS`].
+/// level `RELAYS`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Reachability {
@@ -22,7 +22,7 @@ pub struct Reachability {
     /// Whether its line is billed by volume, so that all members send it as little as possible.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub metered: bool,
-    /// The site that it measured, or empty for the default site. See [`crate::sites`].
+    /// The site that it measured, or empty for the default site.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub site: String,
     /// Orders the members by when they came to their current network. Zero until some member has moved.
