@@ -170,7 +170,7 @@ impl Tls {
 }
 
 fn http_config(verifier: Arc<dyn ClientCertVerifier>) -> Result<ServerConfig, rustls::Error> {
-    let builder = ServerConfig::builder_with_provider(tls_compat::ring_provider().into());
+    let builder = ServerConfig::builder_with_provider(tls_compat::server_provider().into());
     let builder = builder.with_safe_default_protocol_versions()?.with_client_cert_verifier(verifier);
 
     let mut config = builder.with_cert_resolver(Arc::new(ResolvesServerCertUsingSni::new()));

@@ -12,5 +12,5 @@ mod verifier;
 
 pub use any_client::accept_any_client;
 pub use key::{certified_key, expiry};
-pub use provider::{provider, ring_provider};
+pub use provider::{provider, ring_provider, server_provider};
 pub use verifier::BundleVerifier;

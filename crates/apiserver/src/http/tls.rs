@@ -58,7 +58,7 @@ fn config_with_resolver(
     resolver: Arc<dyn ResolvesServerCert>,
     clients: Arc<dyn ClientCertVerifier>,
 ) -> Result<ServerConfig, TlsError> {
-    let provider = Arc::new(tls_compat::ring_provider());
+    let provider = Arc::new(tls_compat::server_provider());
     let builder = ServerConfig::builder_with_details(provider, clock::for_tls());
     let builder = builder.with_safe_default_protocol_versions()?.with_client_cert_verifier(clients);
     let mut config = builder.with_cert_resolver(resolver);

@@ -246,6 +246,9 @@ fn provider(cipher: Cipher, protocols: &[Protocol]) -> Arc<CryptoProvider> {
     #[expect(deprecated, reason = "it lacks post-quantum key exchange, as the threat model says")]
     let mut provider = ring::default_provider();
 
+    // rustls would otherwise choose P-384, which is several times slower. Every release supports X25519.
+    provider.kx_groups = vec![ring::kx_group::X25519];
+
     // `false` sorts first, and the sort is stable, so the other suites keep their order.
     provider.cipher_suites.sort_by_key(|suite| suite.suite() != preferred);
     Arc::new(provider)
