@@ -6,13 +6,14 @@ use std::sync::{Arc, LazyLock};
 
 use ingress_core::options::{BackendTls, ClientCa};
 use ingress_core::{Name, host};
-use rustls::ServerConfig;
-use rustls::crypto::ring;
+use rustls::crypto::{CryptoProvider, ring};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ClientHello, NoClientAuth, ResolvesServerCert, ResolvesServerCertUsingSni};
 use rustls::sign::CertifiedKey;
+use rustls::{NamedGroup, ServerConfig};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use tls_compat::ServerConfigs;
 
 use crate::body::Error;
 use crate::handler::Client;
@@ -111,8 +112,8 @@ fn self_signed() -> Option<Arc<CertifiedKey>> {
 pub(crate) struct Tls {
     state: Arc<State>,
     /// Requests no client certificate. Each configuration has its own session ticket key, which its clones share.
-    without_client_auth: ServerConfig,
-    with_client_auth: ServerConfig,
+    without_client_auth: ServerConfigs,
+    with_client_auth: ServerConfigs,
 }
 
 /// What a handshake asks of the client.
@@ -130,9 +131,11 @@ pub(crate) enum Handshake {
 impl Tls {
     pub(crate) fn new(state: Arc<State>) -> Result<Self, rustls::Error> {
         let with_tickets = |verifier: Arc<dyn ClientCertVerifier>| {
-            let mut config = http_config(verifier)?;
-            config.ticketer = ring::Ticketer::new()?;
-            Ok::<_, rustls::Error>(config)
+            ServerConfigs::new(move |provider| {
+                let mut config = http_config(provider, verifier.clone())?;
+                config.ticketer = ring::Ticketer::new()?;
+                Ok::<_, rustls::Error>(config)
+            })
         };
 
         Ok(Self {
@@ -147,15 +150,19 @@ impl Tls {
         &self,
         client: &Client,
         name: Option<&str>,
+        groups: &[NamedGroup],
         handshake: &Handshake,
     ) -> Result<Arc<ServerConfig>, rustls::Error> {
         let mut config = match handshake {
-            Handshake::Anonymous | Handshake::Stream => self.without_client_auth.clone(),
-            Handshake::Requesting => self.with_client_auth.clone(),
+            Handshake::Anonymous | Handshake::Stream => ServerConfig::clone(self.without_client_auth.select(groups)),
+            Handshake::Requesting => ServerConfig::clone(self.with_client_auth.select(groups)),
             Handshake::Requiring(ca) => {
-                let mut config = http_config(client_certificates::verifier(ca, clock::unix_seconds())?)?;
+                let shared = self.with_client_auth.select(groups);
+                let verifier = client_certificates::verifier(ca, clock::unix_seconds())?;
+
+                let mut config = http_config(shared.crypto_provider().clone(), verifier)?;
                 // A resumed session skips the verifier, but each request checks the certificate again.
-                config.ticketer = self.with_client_auth.ticketer.clone();
+                config.ticketer = shared.ticketer.clone();
                 config
             }
         };
@@ -169,8 +176,11 @@ impl Tls {
     }
 }
 
-fn http_config(verifier: Arc<dyn ClientCertVerifier>) -> Result<ServerConfig, rustls::Error> {
-    let builder = ServerConfig::builder_with_provider(tls_compat::server_provider().into());
+fn http_config(
+    provider: Arc<CryptoProvider>,
+    verifier: Arc<dyn ClientCertVerifier>,
+) -> Result<ServerConfig, rustls::Error> {
+    let builder = ServerConfig::builder_with_provider(provider);
     let builder = builder.with_safe_default_protocol_versions()?.with_client_cert_verifier(verifier);
 
     let mut config = builder.with_cert_resolver(Arc::new(ResolvesServerCertUsingSni::new()));

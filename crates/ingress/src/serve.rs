@@ -291,9 +291,11 @@ impl Server {
         let buffers = client.permit.charge(Cost::TLS_HANDSHAKE);
         let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
 
-        let name = start.client_hello().server_name().map(host::of_authority);
+        let hello = start.client_hello();
+        let name = hello.server_name().map(host::of_authority);
+        let groups = hello.named_groups().unwrap_or_default();
         let handshake = choose(client, name.as_deref().unwrap_or_default());
-        let config = self.tls.config(client, name.as_deref(), &handshake).map_err(io::Error::other)?;
+        let config = self.tls.config(client, name.as_deref(), groups, &handshake).map_err(io::Error::other)?;
         let mut stream = start.into_stream(config).await?;
         drop(buffers);
 

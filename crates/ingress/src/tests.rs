@@ -22,6 +22,7 @@ mod annotations;
 mod fairness;
 mod gateways;
 mod growth;
+mod key_exchange;
 mod protection;
 mod streams;
 

@@ -322,11 +322,11 @@ mod tests {
     fn handshake(server: &apiserver::Secrets, name: &str) -> Result<(), rustls::Error> {
         let mut roots = rustls::RootCertStore::empty();
         roots.add(server.serving_chain[1].clone())?;
-        let server = tls::server_config(server).unwrap();
+        let server = tls::server_config(server).unwrap().select(&[rustls::NamedGroup::X25519]).clone();
         let client = rustls::ClientConfig::builder_with_provider(server.crypto_provider().clone());
         let client = client.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
         let client = rustls::ClientConnection::new(client.into(), name.to_owned().try_into().unwrap())?;
-        let server = rustls::ServerConnection::new(server.into())?;
+        let server = rustls::ServerConnection::new(server)?;
         let mut ends = [rustls::Connection::from(client), server.into()];
         while ends.iter().any(|end| end.is_handshaking()) {
             let mut bytes = Vec::new();

@@ -86,7 +86,7 @@ pub async fn serve<H: Handler>(
 
 /// A TLS configuration and the validity period of its certificate, in Unix seconds.
 struct ServingTls {
-    config: rustls::ServerConfig,
+    config: tls::ServerConfigs,
     validity: Range<i64>,
 }
 

@@ -8,9 +8,11 @@ mod ecdsa;
 pub mod insecure;
 mod key;
 mod provider;
+mod server;
 mod verifier;
 
 pub use any_client::accept_any_client;
 pub use key::{certified_key, expiry};
-pub use provider::{provider, ring_provider, server_provider};
+pub use provider::{provider, ring_provider};
+pub use server::ServerConfigs;
 pub use verifier::BundleVerifier;

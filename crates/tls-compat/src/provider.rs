@@ -18,22 +18,14 @@ static ADDED: [(SignatureScheme, Algorithms); 3] = [
     (SignatureScheme::ECDSA_NISTP521_SHA512, &[&P521_SHA512, &P384_SHA512, &P256_SHA512]),
 ];
 
-/// Returns the provider of `ring`, which is Mesh's only cryptography library for TLS. Servers use [`server_provider`].
+/// Returns the provider of `ring`, which is Mesh's only cryptography library for TLS. Servers use
+/// [`ServerConfigs`](crate::ServerConfigs).
 #[must_use]
 #[expect(deprecated, reason = "it lacks post-quantum key exchange, as the threat model says")]
 pub fn ring_provider() -> CryptoProvider {
     // A client sends a key share for its first group. By default that is P-384, which is the slowest.
     let kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1, ring::kx_group::SECP384R1];
     CryptoProvider { kx_groups, ..ring::default_provider() }
-}
-
-/// Returns the provider for servers, which has no key exchange with P-384.
-///
-/// rustls chooses that group whenever both sides support it, even if the client sent a key share for another. That costs
-/// nearly every client a round trip, and the server three times the CPU time.
-#[must_use]
-pub fn server_provider() -> CryptoProvider {
-    CryptoProvider { kx_groups: vec![ring::kx_group::X25519, ring::kx_group::SECP256R1], ..ring_provider() }
 }
 
 /// Returns the provider for connections on which either certificate comes from a user.
@@ -79,11 +71,8 @@ mod tests {
     use rustls::client::danger::ServerCertVerifier;
     use rustls::pki_types::pem::PemObject;
     use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-    use rustls::sign::SingleCertAndKey;
     use rustls::version::{TLS12, TLS13};
-    use rustls::{
-        ClientConfig, ClientConnection, Connection, HandshakeKind, NamedGroup, ServerConfig, ServerConnection,
-    };
+    use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 
     use super::*;
     use crate::BundleVerifier;
@@ -105,33 +94,6 @@ mod tests {
             let result = verifier.verify_server_cert(&all[2 * issuer + 1], &[], &name(), &[], now);
             assert_eq!(result.is_ok(), issuer == trusted, "{issuer} under {trusted}: {result:?}");
         }
-    }
-
-    #[test]
-    fn server_accepts_the_first_key_share_of_a_client_that_also_supports_p384() {
-        let pem = include_bytes!("../testdata/p521.pem");
-        let chain = vec![CertificateDer::from_pem_slice(pem).unwrap()];
-        let key = crate::certified_key(chain.clone(), PrivateKeyDer::from_pem_slice(pem).unwrap()).unwrap();
-
-        let server = ServerConfig::builder_with_provider(server_provider().into());
-        let server = server.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
-        let server = server.with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
-        let mut server = ServerConnection::new(server.into()).unwrap();
-
-        let client = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().unwrap();
-        let client = client.dangerous().with_custom_certificate_verifier(Arc::new(BundleVerifier::new(chain)));
-        let mut client = ClientConnection::new(client.with_no_client_auth().into(), name()).unwrap();
-
-        let mut hello = Vec::new();
-        client.write_tls(&mut hello).unwrap();
-        server.read_tls(&mut hello.as_slice()).unwrap();
-        server.process_new_packets().unwrap();
-
-        assert_eq!(server.handshake_kind(), Some(HandshakeKind::Full));
-        assert_eq!(
-            server.negotiated_key_exchange_group().map(rustls::crypto::SupportedKxGroup::name),
-            Some(NamedGroup::X25519)
-        );
     }
 
     /// The file has a self-signed certificate, and its key as SEC1 and as PKCS#8.

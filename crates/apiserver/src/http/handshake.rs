@@ -5,9 +5,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use connection_budget::{Cost, Permit, Source};
-use rustls::ServerConfig;
+use rustls::server::Acceptor;
+use tls_compat::ServerConfigs;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 /// How much is read from a client after its handshake was rejected.
@@ -38,7 +39,7 @@ impl Remote {
 pub(super) struct Accepted {
     pub(super) remote: Remote,
     pub(super) permit: Permit,
-    pub(super) tls: Arc<ServerConfig>,
+    pub(super) tls: Arc<ServerConfigs>,
 }
 
 impl Accepted {
@@ -58,18 +59,29 @@ impl Accepted {
         }
 
         let _buffers = self.permit.charge(Cost::TLS_HANDSHAKE);
-        let acceptor = TlsAcceptor::from(self.tls.clone());
-        // Reading one byte into an empty buffer cannot fail.
-        let accept = |stream| acceptor.accept_with(stream, |session| drop(session.read_tls(&mut &[first][..])));
-        let handshake = Box::pin(accept(stream).into_fallible());
+        Box::pin(self.accept(first, stream)).await
+    }
 
-        match handshake.await {
-            Ok(stream) => Ok(Box::new(stream)),
-            Err((error, stream)) => {
-                drop(Box::pin(close_after_client(stream)).await);
-                Err(error)
+    async fn accept<S: AsyncRead + AsyncWrite + Unpin>(&self, first: u8, stream: S) -> io::Result<Box<TlsStream<S>>> {
+        let mut acceptor = Acceptor::default();
+        acceptor.read_tls(&mut &[first][..])?;
+
+        let mut hello = LazyConfigAcceptor::new(acceptor, stream);
+        let (error, rejected) = match (&mut hello).await {
+            Ok(start) => {
+                let config = self.tls.select(start.client_hello().named_groups().unwrap_or_default());
+                match start.into_stream(config.clone()).into_fallible().await {
+                    Ok(stream) => return Ok(Box::new(stream)),
+                    Err((error, stream)) => (error, Some(stream)),
+                }
             }
+            Err(error) => (error, hello.take_io()),
+        };
+
+        if let Some(stream) = rejected {
+            drop(close_after_client(stream).await);
         }
+        Err(error)
     }
 }
 

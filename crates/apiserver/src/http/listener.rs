@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use connection_budget::{Budget, Permit, Share, Source};
-use rustls::ServerConfig;
+use tls_compat::ServerConfigs;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -32,7 +32,7 @@ pub type BoxStream = Box<dyn Stream>;
 /// Owns all connections of one server.
 pub struct Acceptor<H> {
     handler: Arc<H>,
-    tls: ArcSwap<ServerConfig>,
+    tls: ArcSwap<ServerConfigs>,
     timeouts: Timeouts,
     budget: Budget,
     tasks: TaskTracker,
@@ -43,7 +43,7 @@ pub struct Acceptor<H> {
 
 impl<H: Handler> Acceptor<H> {
     /// Serves connections with `handler`, within `share`.
-    pub fn new(handler: Arc<H>, tls: ServerConfig, timeouts: Timeouts, share: Share) -> Self {
+    pub fn new(handler: Arc<H>, tls: ServerConfigs, timeouts: Timeouts, share: Share) -> Self {
         Self {
             handler,
             tls: ArcSwap::from_pointee(tls),
@@ -56,7 +56,7 @@ impl<H: Handler> Acceptor<H> {
     }
 
     /// Replaces the TLS configuration for new connections.
-    pub fn set_tls(&self, tls: ServerConfig) {
+    pub fn set_tls(&self, tls: ServerConfigs) {
         self.tls.store(Arc::new(tls));
     }
 

@@ -8,6 +8,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoClientAuth, ResolvesServerCert, VerifierBuilderError, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{RootCertStore, ServerConfig};
+pub use tls_compat::ServerConfigs;
 
 use super::sni::SniResolver;
 use crate::credentials::secrets::Secrets;
@@ -33,7 +34,7 @@ pub enum TlsError {
 ///
 /// # Errors
 /// See [`TlsError`].
-pub fn server_config(secrets: &Secrets) -> Result<ServerConfig, TlsError> {
+pub fn server_config(secrets: &Secrets) -> Result<ServerConfigs, TlsError> {
     let clients = match secrets.client_roots.is_empty() {
         true => Arc::new(NoClientAuth),
         false => signed_by(&secrets.client_roots)?,
@@ -49,7 +50,7 @@ pub fn config(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
     clients: Arc<dyn ClientCertVerifier>,
-) -> Result<ServerConfig, TlsError> {
+) -> Result<ServerConfigs, TlsError> {
     let only = CertifiedKey::from_der(chain, key, &tls_compat::ring_provider())?;
     config_with_resolver(Arc::new(SingleCertAndKey::from(only)), clients)
 }
@@ -57,13 +58,15 @@ pub fn config(
 fn config_with_resolver(
     resolver: Arc<dyn ResolvesServerCert>,
     clients: Arc<dyn ClientCertVerifier>,
-) -> Result<ServerConfig, TlsError> {
-    let provider = Arc::new(tls_compat::server_provider());
-    let builder = ServerConfig::builder_with_details(provider, clock::for_tls());
-    let builder = builder.with_safe_default_protocol_versions()?.with_client_cert_verifier(clients);
-    let mut config = builder.with_cert_resolver(resolver);
-    config.alpn_protocols = ALPN.iter().map(|p| p.to_vec()).collect();
-    Ok(config)
+) -> Result<ServerConfigs, TlsError> {
+    ServerConfigs::new(move |provider| {
+        let builder = ServerConfig::builder_with_details(provider, clock::for_tls());
+        let builder = builder.with_safe_default_protocol_versions()?.with_client_cert_verifier(clients.clone());
+
+        let mut config = builder.with_cert_resolver(resolver.clone());
+        config.alpn_protocols = ALPN.iter().map(|p| p.to_vec()).collect();
+        Ok(config)
+    })
 }
 
 /// Returns a verifier that accepts certificates issued by these roots, and clients without a certificate.

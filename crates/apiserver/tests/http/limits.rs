@@ -288,17 +288,35 @@ async fn disconnects_slow_client() {
 #[tokio::test]
 async fn rejected_handshake_ends_with_an_alert_and_no_reset() {
     const ALERT: u8 = 21;
+    const EMPTY_HELLO: &[u8] = &[22, 3, 1, 0, 4, 1, 0, 0, 0];
 
     let cluster = Cluster::new().await;
-    let mut tcp = tokio::net::TcpStream::connect(cluster.address).await.unwrap();
-    tcp.write_all(&[22, 3, 1, 0, 4, 0xff, 0, 0, 0]).await.unwrap();
 
-    let mut response = Vec::new();
-    tcp.read_to_end(&mut response).await.unwrap();
-    assert_eq!(response.first(), Some(&ALERT));
+    // The first fails before the server has selected a configuration, and the second afterwards.
+    for hello in [EMPTY_HELLO, &hello_for_rsa_only(&cluster)] {
+        let mut tcp = tokio::net::TcpStream::connect(cluster.address).await.unwrap();
+        tcp.write_all(hello).await.unwrap();
 
-    // A closed socket answers the first write with a reset, which fails the next one.
-    for _ in 0..3 {
-        tcp.write_all(b"the rest of a request").await.unwrap();
+        let mut response = Vec::new();
+        tcp.read_to_end(&mut response).await.unwrap();
+        assert_eq!(response.first(), Some(&ALERT), "{hello:?}");
+
+        // A closed socket answers the first write with a reset, which fails the next one.
+        for _ in 0..3 {
+            tcp.write_all(b"the rest of a request").await.unwrap();
+        }
     }
+}
+
+fn hello_for_rsa_only(cluster: &Cluster) -> Vec<u8> {
+    let cipher_suites = vec![rustls::crypto::ring::cipher_suite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256];
+    let provider = rustls::crypto::CryptoProvider { cipher_suites, ..tls_compat::ring_provider() };
+    let config = rustls::ClientConfig::builder_with_provider(provider.into());
+    let config = config.with_protocol_versions(&[&rustls::version::TLS12]).unwrap();
+    let config = config.with_root_certificates(cluster.authority.roots()).with_no_client_auth();
+
+    let mut hello = Vec::new();
+    let mut client = rustls::ClientConnection::new(config.into(), "localhost".try_into().unwrap()).unwrap();
+    client.write_tls(&mut hello).unwrap();
+    hello
 }

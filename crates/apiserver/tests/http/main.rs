@@ -14,6 +14,7 @@ mod external_auth;
 mod faulty;
 mod hardening;
 mod identity;
+mod key_exchange;
 mod limits;
 mod load_balancers;
 mod mock;
