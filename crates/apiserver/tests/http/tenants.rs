@@ -113,10 +113,14 @@ async fn eviction_moves_only_a_volume_that_is_bound_to_the_claim() {
     let eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": "owner" } });
     let evict = || http_request(&format!("POST {PODS}/owner/eviction")).json(&eviction);
 
-    // A drain that cannot continue prints the reason.
+    // During the copy, client-go retries soon, so that few changes are left for the downtime.
+    assert_eq!(check(&mut admin, evict(), 429, "is copied to another node").await.header("retry-after"), "1");
+
+    // A drain that cannot continue prints the reason at once.
     let blocked = json!({ "metadata": { "annotations": { LOCAL_DRAIN_OBSTACLE: "no other node fits" } } });
     check(&mut admin, patch(VOLUME, &blocked), 200, "").await;
-    check(&mut admin, evict(), 429, "which has failed: no other node fits").await;
+    let rejection = check(&mut admin, evict(), 429, "which has failed: no other node fits").await;
+    assert_eq!(rejection.header("retry-after"), "");
 
     // A volume that is not meant to move delays nothing.
     let stays = json!({ "metadata": { "annotations": { LOCAL_MOVE_ON_DRAIN: "false" } } });

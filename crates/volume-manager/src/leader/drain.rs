@@ -20,7 +20,7 @@ use volume_core::{Cluster, Phase};
 
 use crate::inventory::Inventory;
 
-/// How long the leader leaves the eviction to the drain, which retries every 5 s. If the leader evicted first, the retry
+/// How long the leader leaves the eviction to the drain, which retries within 5 s. If the leader evicted first, the retry
 /// could evict the replacement, because a StatefulSet gives it the same name.
 const CLIENT_TURN: Duration = Duration::from_secs(7);
 

@@ -30,6 +30,10 @@ pub const VOLUME_MOVE_FINALIZER: &str = "local.mesh.dev/volume-move";
 /// The parameter or annotation of a class whose volumes fail over, unless its value is `never`.
 const FAILOVER_AFTER: &str = "local.mesh.dev/failover-after";
 
+/// When a client should retry while a volume is being copied. By itself, a drain waits 5 s, and whatever the pods write
+/// between the copy and the eviction is sent during their downtime.
+const COPY_RETRY_SECONDS: u32 = 1;
+
 /// Requests a move of the pod's volumes if the eviction must wait for one. Otherwise returns a warning for each
 /// volume that stays on the drained node.
 ///
@@ -66,7 +70,9 @@ pub(super) async fn check(
     }
 
     let blocked = volumes.iter().find(|volume| meta::annotation(volume, LOCAL_DRAIN_OBSTACLE).is_some());
-    Err(Status::too_many_requests(wait_message(blocked.unwrap_or(first), node), 0).into())
+    // client-go retries without printing the message, which would delay the report of an obstacle.
+    let retry_after = if blocked.is_some() { 0 } else { COPY_RETRY_SECONDS };
+    Err(Status::too_many_requests(wait_message(blocked.unwrap_or(first), node), retry_after).into())
 }
 
 fn wait_message(volume: &Value, node: &str) -> String {
