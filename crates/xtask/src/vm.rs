@@ -1,7 +1,7 @@
 //! `cargo xtask vm-test`: tests the Debian package on a stock Debian 13 machine under QEMU's software emulation.
 //!
 //! The machine has what most users have and the other tests' host may lack: systemd, cgroup v2, AppArmor and loadable
-//! modules. Most scenarios share one machine with one node. Its files are in `target/vm`.
+//! modules. Most scenarios share one machine with one node. The machines' files are in `target/vm`.
 
 mod arm64;
 mod clusters;
@@ -14,6 +14,7 @@ mod image;
 mod installer;
 mod iscsi;
 mod lifecycle;
+mod machines;
 mod node;
 mod selinux;
 mod volumes;
@@ -22,9 +23,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use anyhow::{Context, Result, anyhow, ensure};
-use guest::Guest;
-use node::Node;
+use anyhow::{Context, Result, ensure};
+use machines::Inputs;
 use testkit::host::kubectl;
 use testkit::host::packages::{self, RequiredTool};
 use testkit::{build, system};
@@ -53,53 +53,6 @@ pub(crate) struct Options {
     #[arg(long, value_name = "FILE")]
     arm64_binary: Option<PathBuf>,
 }
-
-/// A test that starts without pods, and restores the settings of the machine that it changes.
-type Scenario = (&'static str, fn(&mut Node) -> Result<()>);
-
-/// The scenarios in the order in which they run.
-const SCENARIOS: &[Scenario] = &[
-    ("upgrade", lifecycle::upgrade),
-    ("apparmor", containers::apparmor),
-    ("oci-spec", containers::oci_spec),
-    ("umask", containers::umask),
-    ("default-runtime", containers::default_runtime),
-    ("systemd-in-pod", containers::systemd_in_pod),
-    ("sidecar", containers::sidecar),
-    ("crun", containers::crun),
-    ("resolv-conf", host_services::resolv_conf),
-    ("networkd", host_services::networkd),
-    ("reboot", lifecycle::reboot),
-    ("power-cut", lifecycle::power_cut),
-    ("volume-xfs", volumes::on_xfs),
-    ("volume-ext4", volumes::on_ext4),
-    ("volume-power-cut", volumes::power_cut),
-    ("nfs", host_services::nfs),
-    ("network-manager", host_services::network_manager),
-    ("firewalld", host_services::firewalld),
-    // This one is last, because it can leave the node tainted with memory pressure.
-    ("memory", lifecycle::memory),
-];
-
-/// A test that changes the host permanently. It gets a fresh machine with one node.
-struct HostScenario {
-    name: &'static str,
-    kernel_arguments: &'static str,
-    run: fn(&mut Node) -> Result<()>,
-}
-
-const HOST_SCENARIOS: &[HostScenario] = &[
-    HostScenario { name: "containerd-2", kernel_arguments: "", run: hosts::containerd_2 },
-    HostScenario { name: "iscsi", kernel_arguments: "", run: iscsi::volumes },
-    HostScenario { name: "missing-features", kernel_arguments: "", run: hosts::missing_features },
-    HostScenario { name: "selinux", kernel_arguments: selinux::KERNEL_ARGUMENTS, run: selinux::enforcing },
-];
-
-/// A test that creates its own cluster. It gets a fresh machine that has the package.
-type ClusterScenario = (&'static str, fn(&mut Guest) -> Result<()>);
-
-const CLUSTER_SCENARIOS: &[ClusterScenario] =
-    &[("compose", clusters::compose), ("mesh-dev", clusters::mesh_dev), ("desktop", desktop::run)];
 
 const TOOLS: &[RequiredTool] = &[
     RequiredTool { program: "qemu-system-x86_64", package: "qemu-system-x86", reason: "emulates the machine" },
@@ -137,59 +90,21 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         packages::install(TOOLS)?;
         image::ensure_built(&dir)?;
     }
-    if scenarios.contains(&"iscsi") {
-        share_csi_driver(&root, options.csi_driver.clone(), &dir.join("share"))?;
-    }
 
-    let mut failed = Vec::new();
-    let mut report = |name: &'static str, started: Instant, result: Result<()>| match result {
-        Ok(()) => println!("ok      {name} ({} s)", started.elapsed().as_secs()),
-        Err(error) => {
-            println!("FAILED  {name}: {error:#}");
-            failed.push(name);
-        }
+    let csi_driver = match &options.csi_driver {
+        None if scenarios.contains(&iscsi::NAME) => Some(build_csi_driver(&root)?),
+        given => given.clone(),
     };
 
-    let on_one_node: Vec<&Scenario> = SCENARIOS.iter().filter(|(name, _)| scenarios.contains(name)).collect();
-    if !on_one_node.is_empty() {
-        println!("booting the machine and installing {}", package.display());
-        let guest = Guest::create(&dir, "")?;
-        let mut node = Node::install(guest, kubectl.clone(), &package, options.upgrade_from.as_deref())?;
-
-        for (name, scenario) in on_one_node {
-            let started = Instant::now();
-            let result = scenario(&mut node).map_err(|error| anyhow!("{error:#}\n{}", node.diagnostics()));
-            report(name, started, result);
-            node.delete_pods()?;
-        }
-    }
-
-    for scenario in HOST_SCENARIOS.iter().filter(|scenario| scenarios.contains(&scenario.name)) {
-        println!("booting a fresh machine for {}", scenario.name);
-        let guest = Guest::create(&dir, scenario.kernel_arguments)?;
-        let mut node = Node::install(guest, kubectl.clone(), &package, None)?;
-
-        let started = Instant::now();
-        let result = (scenario.run)(&mut node).map_err(|error| anyhow!("{error:#}\n{}", node.diagnostics()));
-        report(scenario.name, started, result);
-    }
-
-    for (name, scenario) in CLUSTER_SCENARIOS.iter().filter(|(name, _)| scenarios.contains(name)) {
-        println!("booting a fresh machine for {name}");
-        let mut guest = Guest::create(&dir, "")?;
-        clusters::prepare(&guest, &root, &package)?;
-
-        let started = Instant::now();
-        report(name, started, scenario(&mut guest));
-    }
-
-    if scenarios.contains(&installer::NAME) {
-        println!("booting a fresh machine for {}", installer::NAME);
-        let guest = Guest::create(&dir, "")?;
-
-        let started = Instant::now();
-        report(installer::NAME, started, installer::run(&guest, &root, &package));
-    }
+    let inputs = Inputs {
+        root: &root,
+        image_dir: &dir,
+        kubectl: &kubectl,
+        package: &package,
+        older_package: options.upgrade_from.as_deref(),
+        csi_driver: csi_driver.as_deref(),
+    };
+    let mut failed = machines::run(&scenarios, &inputs);
 
     if let Some(arm64_mesh) = &options.arm64_binary
         && scenarios.contains(&arm64::NAME)
@@ -199,7 +114,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         let programs = arm64::Programs { native_mesh: &native_mesh, arm64_mesh, kubectl: &kubectl };
 
         let started = Instant::now();
-        report(arm64::NAME, started, arm64::run(&dir.join("arm64"), &programs));
+        failed.extend(machines::report(arm64::NAME, started, arm64::run(&dir.join("arm64"), &programs)));
     }
 
     ensure!(failed.is_empty(), "{} of {} scenarios failed: {}", failed.len(), scenarios.len(), failed.join(", "));
@@ -208,10 +123,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 }
 
 fn select(filters: &[String], must_upgrade: bool) -> Result<Vec<&'static str>> {
-    let mut names: Vec<&str> = SCENARIOS.iter().map(|(name, _)| *name).collect();
-    names.extend(HOST_SCENARIOS.iter().map(|scenario| scenario.name));
-    names.extend(CLUSTER_SCENARIOS.iter().map(|(name, _)| *name));
-    names.extend([installer::NAME, arm64::NAME]);
+    let mut names = machines::scenario_names();
+    names.push(arm64::NAME);
 
     for filter in filters {
         let is_known = names.iter().any(|name| name.contains(filter));
@@ -222,16 +135,9 @@ fn select(filters: &[String], must_upgrade: bool) -> Result<Vec<&'static str>> {
     Ok(names.into_iter().filter(|name| matches(name) || (must_upgrade && *name == "upgrade")).collect())
 }
 
-fn share_csi_driver(root: &Path, binary: Option<PathBuf>, share: &Path) -> Result<()> {
+fn build_csi_driver(root: &Path) -> Result<PathBuf> {
     let name = iscsi::DRIVER_BINARY;
-    let binary = match binary {
-        Some(binary) => binary,
-        None => build::build(root, "fast", &["-p", name])?.remove(name).context("cargo did not build the driver")?,
-    };
-
-    fs::create_dir_all(share)?;
-    fs::copy(&binary, share.join(name)).with_context(|| format!("cannot read {}", binary.display()))?;
-    Ok(())
+    build::build(root, "fast", &["-p", name])?.remove(name).context("cargo did not build the driver")
 }
 
 fn build_package(root: &Path, binary: Option<&Path>, output: &Path) -> Result<PathBuf> {

@@ -25,13 +25,13 @@ const GUEST_POLL: Duration = Duration::from_secs(2);
 /// QEMU's fixed arguments. With `-icount`, the machine's clock counts instructions, so a busy host causes no timeouts
 /// in it.
 const QEMU: &str = "-accel tcg -icount shift=0 -cpu Nehalem -smp 1 -m 2048 -display none -monitor none -no-reboot \
-    -kernel vmlinuz -initrd initrd -serial file:console.log -drive file=disk.qcow2,if=virtio,cache=unsafe \
+    -kernel ../../vmlinuz -initrd ../../initrd -serial file:console.log -drive file=disk.qcow2,if=virtio,cache=unsafe \
     -device virtio-rng-pci -virtfs local,path=share,mount_tag=share,security_model=none \
     -device virtio-serial-pci -chardev stdio,id=jobs -device virtserialport,chardev=jobs,name=jobs";
 
 const KERNEL_ARGUMENTS: &str = "root=/dev/vda rw console=ttyS0 quiet mitigations=off net.ifnames=0";
 
-/// A running machine. Dropping it cuts the power.
+/// A running machine. Dropping it cuts the power and deletes its disk.
 pub(super) struct Guest {
     dir: PathBuf,
     qemu: Child,
@@ -44,15 +44,18 @@ pub(super) struct Guest {
 }
 
 impl Guest {
-    /// Boots a machine with a fresh copy of the image in `dir`.
-    pub(super) fn create(dir: &Path, kernel_arguments: &'static str) -> Result<Self> {
-        let arguments = ["create", "-q", "-f", "qcow2", "-F", "raw", "-b", "base.raw", "disk.qcow2"];
-        system::run(Command::new("qemu-img").args(arguments).current_dir(dir))?;
+    /// Boots a fresh copy of the image. The machine's own files are in `machines/NAME`, below the image's directory.
+    pub(super) fn create(image_dir: &Path, name: &str, kernel_arguments: &'static str) -> Result<Self> {
+        let dir = image_dir.join("machines").join(name);
+        fs::create_dir_all(&dir)?;
+
+        let arguments = ["create", "-q", "-f", "qcow2", "-F", "raw", "-b", "../../base.raw", "disk.qcow2"];
+        system::run(Command::new("qemu-img").args(arguments).current_dir(&dir))?;
 
         let [api_port, http_port] = free_ports()?;
 
-        let qemu = spawn(dir, kernel_arguments, api_port, http_port)?;
-        let mut guest = Self { dir: dir.to_owned(), qemu, kernel_arguments, jobs: Cell::new(0), api_port, http_port };
+        let qemu = spawn(&dir, kernel_arguments, api_port, http_port)?;
+        let mut guest = Self { dir, qemu, kernel_arguments, jobs: Cell::new(0), api_port, http_port };
 
         guest.await_agent()?;
         Ok(guest)
@@ -131,6 +134,8 @@ impl Drop for Guest {
     fn drop(&mut self) {
         // An error means that QEMU has already ended.
         let _ = self.qemu.kill().and_then(|()| self.qemu.wait());
+        // The disks of all machines would take gigabytes. One that remains is replaced by the next run.
+        let _ = fs::remove_file(self.dir.join("disk.qcow2"));
     }
 }
 

@@ -7,6 +7,8 @@ use serde_json::{Value, json};
 use super::guest::eventually;
 use super::node::{Node, SERVE, container, pod, with_volume};
 
+pub(super) const NAME: &str = "iscsi";
+
 /// The name of the test driver's binary, in `/share` and in the workspace.
 pub(super) const DRIVER_BINARY: &str = "csi-driver";
 
