@@ -19,7 +19,7 @@ mod node;
 mod selinux;
 mod volumes;
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -80,6 +80,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 
     let root = Workspace::load()?.root;
     let dir = root.join("target/vm");
+    let _lock = lock(&dir)?;
+
     let kubectl = kubectl::dir(&root.join("target/tools"))?.unwrap_or_default().join("kubectl");
     let package = match &options.package {
         Some(package) => package.clone(),
@@ -120,6 +122,15 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     ensure!(failed.is_empty(), "{} of {} scenarios failed: {}", failed.len(), scenarios.len(), failed.join(", "));
     println!("{} scenarios passed", scenarios.len());
     Ok(())
+}
+
+/// Locks the directory until the result is dropped. A second run would overwrite the disks of running machines.
+fn lock(dir: &Path) -> Result<File> {
+    fs::create_dir_all(dir)?;
+
+    let lock = File::open(dir)?;
+    lock.try_lock().with_context(|| format!("cannot lock {}; is another vm-test running?", dir.display()))?;
+    Ok(lock)
 }
 
 fn select(filters: &[String], must_upgrade: bool) -> Result<Vec<&'static str>> {

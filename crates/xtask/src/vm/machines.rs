@@ -1,4 +1,4 @@
-//! Assigns the x86-64 scenarios to machines, and runs one machine on each core.
+//! Assigns the x86-64 scenarios to machines, and runs as many machines as the host has room for.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,30 +12,33 @@ use super::node::Node;
 use super::{clusters, containers, desktop, host_services, hosts, installer, iscsi, lifecycle, selinux, volumes};
 
 /// A test that starts without pods, and restores the settings of the machine that it changes.
-type Scenario = (&'static str, fn(&mut Node) -> Result<()>);
+struct Scenario {
+    name: &'static str,
+    run: fn(&mut Node) -> Result<()>,
+}
 
 /// The scenarios in the order in which they run.
 const SCENARIOS: &[Scenario] = &[
-    ("upgrade", lifecycle::upgrade),
-    ("apparmor", containers::apparmor),
-    ("oci-spec", containers::oci_spec),
-    ("umask", containers::umask),
-    ("default-runtime", containers::default_runtime),
-    ("systemd-in-pod", containers::systemd_in_pod),
-    ("sidecar", containers::sidecar),
-    ("crun", containers::crun),
-    ("resolv-conf", host_services::resolv_conf),
-    ("networkd", host_services::networkd),
-    ("reboot", lifecycle::reboot),
-    ("power-cut", lifecycle::power_cut),
-    ("volume-xfs", volumes::on_xfs),
-    ("volume-ext4", volumes::on_ext4),
-    ("volume-power-cut", volumes::power_cut),
-    ("nfs", host_services::nfs),
-    ("network-manager", host_services::network_manager),
-    ("firewalld", host_services::firewalld),
+    Scenario { name: "upgrade", run: lifecycle::upgrade },
+    Scenario { name: "apparmor", run: containers::apparmor },
+    Scenario { name: "oci-spec", run: containers::oci_spec },
+    Scenario { name: "umask", run: containers::umask },
+    Scenario { name: "default-runtime", run: containers::default_runtime },
+    Scenario { name: "systemd-in-pod", run: containers::systemd_in_pod },
+    Scenario { name: "sidecar", run: containers::sidecar },
+    Scenario { name: "crun", run: containers::crun },
+    Scenario { name: "resolv-conf", run: host_services::resolv_conf },
+    Scenario { name: "networkd", run: host_services::networkd },
+    Scenario { name: "reboot", run: lifecycle::reboot },
+    Scenario { name: "power-cut", run: lifecycle::power_cut },
+    Scenario { name: "volume-xfs", run: volumes::on_xfs },
+    Scenario { name: "volume-ext4", run: volumes::on_ext4 },
+    Scenario { name: "volume-power-cut", run: volumes::power_cut },
+    Scenario { name: "nfs", run: host_services::nfs },
+    Scenario { name: "network-manager", run: host_services::network_manager },
+    Scenario { name: "firewalld", run: host_services::firewalld },
     // This one is last, because it can leave the node tainted with memory pressure.
-    ("memory", lifecycle::memory),
+    Scenario { name: "memory", run: lifecycle::memory },
 ];
 
 /// A test that changes the host permanently. It gets a fresh machine with one node.
@@ -53,10 +56,19 @@ const HOST_SCENARIOS: &[HostScenario] = &[
 ];
 
 /// A test that creates its own cluster. It gets a fresh machine that has the package.
-type ClusterScenario = (&'static str, fn(&mut Guest) -> Result<()>);
+struct ClusterScenario {
+    name: &'static str,
+    run: fn(&mut Guest) -> Result<()>,
+}
 
-const CLUSTER_SCENARIOS: &[ClusterScenario] =
-    &[("compose", clusters::compose), ("mesh-dev", clusters::mesh_dev), ("desktop", desktop::run)];
+const CLUSTER_SCENARIOS: &[ClusterScenario] = &[
+    ClusterScenario { name: "compose", run: clusters::compose },
+    ClusterScenario { name: "mesh-dev", run: clusters::mesh_dev },
+    ClusterScenario { name: "desktop", run: desktop::run },
+];
+
+/// The host memory that one QEMU process can reach, with its cache of translated code.
+const MACHINE_MEMORY_KIB: usize = 3200 * 1024;
 
 /// The host's files that the machines need.
 pub(super) struct Inputs<'a> {
@@ -94,15 +106,24 @@ pub(super) fn run(selected: &[&str], inputs: &Inputs<'_>) -> Vec<&'static str> {
         failed
     };
 
-    // A machine that counts instructions can use only one core.
     let cores = thread::available_parallelism().map_or(1, usize::from);
+    let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     thread::scope(|scope| {
-        let workers: Vec<_> = (0..cores).map(|_| scope.spawn(work)).collect();
+        let workers: Vec<_> = (0..concurrent_machines(cores, &meminfo)).map(|_| scope.spawn(work)).collect();
         workers
             .into_iter()
             .flat_map(|worker| worker.join().unwrap_or_else(|cause| panic::resume_unwind(cause)))
             .collect()
     })
+}
+
+/// Returns how many machines can run at once. Without a known amount of memory, that is one.
+fn concurrent_machines(cores: usize, meminfo: &str) -> usize {
+    let available_kib: Option<usize> =
+        meminfo.lines().find_map(|line| line.strip_prefix("MemAvailable:")?.split_whitespace().next()?.parse().ok());
+
+    // A machine that counts instructions can use only one core.
+    (available_kib.unwrap_or(0) / MACHINE_MEMORY_KIB).clamp(1, cores)
 }
 
 /// Prints a scenario's result, and returns its name if it failed.
@@ -121,7 +142,7 @@ pub(super) fn report(name: &'static str, started: Instant, result: Result<()>) -
 
 /// Returns the machines that the selected scenarios need. The slowest come first, so that none runs alone at the end.
 fn assign(is_selected: impl Fn(&str) -> bool) -> Vec<Machine> {
-    let mut machines = vec![Machine::Shared(SCENARIOS.iter().filter(|(name, _)| is_selected(name)).collect())];
+    let mut machines = vec![Machine::Shared(SCENARIOS.iter().filter(|scenario| is_selected(scenario.name)).collect())];
     machines.extend(CLUSTER_SCENARIOS.iter().map(Machine::Cluster));
     machines.push(Machine::Installer);
     machines.extend(HOST_SCENARIOS.iter().map(Machine::Host));
@@ -135,14 +156,14 @@ impl Machine {
         match self {
             Self::Shared(_) => "shared",
             Self::Host(scenario) => scenario.name,
-            Self::Cluster((name, _)) => name,
+            Self::Cluster(scenario) => scenario.name,
             Self::Installer => installer::NAME,
         }
     }
 
     fn scenario_names(&self) -> Vec<&'static str> {
         match self {
-            Self::Shared(scenarios) => scenarios.iter().map(|(name, _)| *name).collect(),
+            Self::Shared(scenarios) => scenarios.iter().map(|scenario| scenario.name).collect(),
             _ => vec![self.name()],
         }
     }
@@ -180,8 +201,8 @@ impl Machine {
         match self {
             Self::Shared(scenarios) => {
                 let mut node = Node::install(guest, inputs.kubectl.to_owned(), inputs.package, inputs.older_package)?;
-                for (name, scenario) in scenarios {
-                    finish(name, Instant::now(), with_diagnostics(&mut node, *scenario));
+                for scenario in scenarios {
+                    finish(scenario.name, Instant::now(), with_diagnostics(&mut node, scenario.run));
                     node.delete_pods()?;
                 }
             }
@@ -194,9 +215,9 @@ impl Machine {
                 let mut node = Node::install(guest, inputs.kubectl.to_owned(), inputs.package, None)?;
                 finish(scenario.name, Instant::now(), with_diagnostics(&mut node, scenario.run));
             }
-            Self::Cluster((name, scenario)) => {
+            Self::Cluster(scenario) => {
                 clusters::prepare(&guest, inputs.root, inputs.package)?;
-                finish(name, Instant::now(), scenario(&mut guest));
+                finish(scenario.name, Instant::now(), (scenario.run)(&mut guest));
             }
             Self::Installer => {
                 finish(installer::NAME, Instant::now(), installer::run(&guest, inputs.root, inputs.package));
@@ -223,5 +244,15 @@ mod tests {
 
         assert_eq!(assigned(&["selinux", "memory", "nfs"]), [vec!["nfs", "memory"], vec!["selinux"]]);
         assert_eq!(assigned(&["installer", "compose"]), [["compose"], ["installer"]]);
+    }
+
+    #[test]
+    fn cores_and_available_memory_limit_the_machines() {
+        let meminfo = |gib: usize| format!("MemTotal:       67108864 kB\nMemAvailable:   {} kB\n", gib * 1024 * 1024);
+
+        assert_eq!(concurrent_machines(2, &meminfo(32)), 2);
+        assert_eq!(concurrent_machines(16, &meminfo(10)), 3);
+        assert_eq!(concurrent_machines(16, &meminfo(2)), 1);
+        assert_eq!(concurrent_machines(16, ""), 1);
     }
 }
