@@ -76,7 +76,7 @@ impl DiskChecker {
 
         // The eviction thresholds are configurable, so the kubelet can evict pods before the measurement warns.
         let mut problems = self.space.clone();
-        let pressure = kubelet.into_iter().flat_map(host::own_conditions).find(|problem| problem.name == CHECK);
+        let pressure = kubelet.and_then(host::disk_pressure);
         self.is_pressure_explained = !problems.is_empty() || (self.is_pressure_explained && pressure.is_some());
         if !self.is_pressure_explained {
             problems.extend(pressure);

@@ -7,8 +7,8 @@ use api_json::Value;
 use api_views::Node;
 use container_runtime::ContainerRuntime;
 use health_types::host::CHECK_NAMES;
-use kubelet::KubeletContext;
 use kubelet::host_checks::HostChecks;
+use kubelet::{KubeletContext, PressureTimes};
 use node_base::errors::error_chain;
 use node_base::handles::problems::Problem;
 use tokio::sync::{OnceCell, watch};
@@ -24,6 +24,7 @@ pub struct KubeletHandles {
     pub(super) host_checks: Arc<HostChecks>,
     node: watch::Receiver<Option<Arc<Value>>>,
     rejection: watch::Receiver<Option<String>>,
+    pressure: watch::Receiver<PressureTimes>,
     pub(super) images_dir: Arc<OnceCell<Option<PathBuf>>>,
 }
 
@@ -36,6 +37,7 @@ impl KubeletHandles {
             host_checks: kubelet.node.host_checks.clone(),
             node: kubelet.node.object.subscribe(),
             rejection: kubelet.node.rejection.subscribe(),
+            pressure: kubelet.node.pressure.subscribe(),
             images_dir: kubelet.images.dir.clone(),
         }
     }
@@ -77,7 +79,18 @@ async fn check_runtime(kubelet: &KubeletHandles) -> Option<Problem> {
     Some(Problem::fail("containerd", message, fix))
 }
 
-pub(crate) fn own_conditions(kubelet: &KubeletHandles) -> Vec<Problem> {
+/// Returns the warning for the Node's DiskPressure, if the kubelet has found the disk short since this process started.
+/// The condition also outlasts a restart, after which it says nothing about the disk.
+pub(crate) fn disk_pressure(kubelet: &KubeletHandles) -> Option<Problem> {
+    let was_short = kubelet.pressure.borrow().keys().any(|signal| signal.is_disk());
+    if !was_short {
+        return None;
+    }
+
+    own_conditions(kubelet).into_iter().find(|problem| problem.name == disks::CHECK)
+}
+
+fn own_conditions(kubelet: &KubeletHandles) -> Vec<Problem> {
     let node = kubelet.node.borrow().clone();
     node.map(|node| of_conditions(&kubelet.name, Node::of(&node))).unwrap_or_default()
 }

@@ -51,6 +51,7 @@ pub mod volumes;
 pub use context::{KubeletContext, Membership};
 pub use images::pull_records;
 pub use network::cni;
+pub use node::host_monitor::PressureTimes;
 pub use node::{host_checks, host_info, node_shutdown, node_status};
 pub use pods::{orphans, teardown};
 pub use resources::stats_collector;

@@ -20,7 +20,7 @@ use crate::context::KubeletContext;
 const PRESSURE_TRANSITION: Duration = Duration::from_secs(300);
 
 /// When each signal last called for an eviction.
-pub(crate) type PressureTimes = BTreeMap<Signal, Instant>;
+pub type PressureTimes = BTreeMap<Signal, Instant>;
 
 /// Measures the host on demand.
 #[derive(Clone)]

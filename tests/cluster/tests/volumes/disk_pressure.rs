@@ -2,9 +2,10 @@
 
 use std::fs::File;
 use std::io::{self, Read};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cluster::{BUSYBOX, Sandbox, step};
+use cluster::{BUSYBOX, Sandbox, eventually, step};
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::statvfs::statvfs;
 
@@ -14,6 +15,9 @@ use super::Site;
 const THRESHOLD_BYTES: u64 = 8 << 30;
 
 const VOLUME_BYTES: u64 = 64 << 20;
+
+/// How long a problem may take to be listed or cleared. Well below the five minutes that a pressure condition lasts.
+const LISTING_LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
 fn dev_node_runs_pods_on_a_mostly_full_disk() -> Result<()> {
@@ -30,6 +34,33 @@ fn dev_node_runs_pods_on_a_mostly_full_disk() -> Result<()> {
     });
     step("a disk that is about to fill up is still under pressure", || {
         leave_free(&site, "node-1", 256 << 20)?;
+        wait_for_pressure(&site, "node-1", "True")
+    });
+
+    Ok(())
+}
+
+#[test]
+fn shortage_that_ended_before_a_restart_is_not_listed() -> Result<()> {
+    let site = Site::new(Sandbox::with_disks("past-pressure", 1)?);
+    let lists = |parts: &[&str]| {
+        eventually("the problems", LISTING_LIMIT, || site.sandbox.on("node-1", "status").run()?.prints(parts)).map(drop)
+    };
+
+    // The memory warning never ends. It shows that the health checks have read the Node's conditions.
+    let thresholds = format!("evictionHard: {{nodefs.available: '{THRESHOLD_BYTES}', memory.available: 1Pi}}");
+    configure(&site, "node-1", &thresholds)?;
+
+    step("a shortage that only the eviction threshold finds is listed", || {
+        leave_free(&site, "node-1", THRESHOLD_BYTES - (1 << 30))?;
+        lists(&["lack of memory", "lack of disk space"])
+    });
+    step("after a restart, the condition alone is not", || {
+        leave_free(&site, "node-1", 2 * THRESHOLD_BYTES)?;
+        site.sandbox.dev("kill node-1 --only mesh")?;
+        site.sandbox.dev("start node-1")?;
+
+        lists(&["lack of memory", "!lack of disk space"])?;
         wait_for_pressure(&site, "node-1", "True")
     });
 
