@@ -84,9 +84,10 @@ impl Netlink {
         ignore_not_found(self.call(Message::DelLink(request), 0).map(drop))
     }
 
-    /// Adds a host address to a link, without a subnet route.
+    /// Adds a host address to a link, without a subnet route, unless the link has it. The kernel announces a replaced
+    /// address as a change, which would wake every program that follows the machine's addresses.
     pub(crate) fn add_address(&mut self, link: u32, address: IpAddr) -> io::Result<()> {
-        self.call(Message::NewAddress(message::address(link, address)), NLM_F_CREATE | NLM_F_REPLACE).map(drop)
+        self.create(Message::NewAddress(message::address(link, address)))
     }
 
     /// Adds an address with its subnet. The subnet's first address is an ordinary host.
@@ -136,10 +137,7 @@ impl Netlink {
     /// Adds a route to the main table, unless it exists. Another program's route to the same destination is kept, so it
     /// works again once this one is deleted.
     pub(crate) fn add_route(&mut self, route: &Route) -> io::Result<()> {
-        match self.call(Message::NewRoute(route.message()), NLM_F_CREATE) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-            outcome => outcome.map(drop),
-        }
+        self.create(Message::NewRoute(route.message()))
     }
 
     /// Deletes the route with this destination and target from the main table. Succeeds if it does not exist.
@@ -151,6 +149,14 @@ impl Netlink {
     pub(crate) fn set_neighbour(&mut self, link: u32, address: IpAddr, mac: Mac) -> io::Result<()> {
         let neighbour = message::neighbour(link, address, mac);
         self.call(Message::NewNeighbour(neighbour), NLM_F_CREATE | NLM_F_REPLACE).map(drop)
+    }
+
+    /// Creates an object, or leaves it unchanged if it exists.
+    fn create(&mut self, request: Message) -> io::Result<()> {
+        match self.call(request, NLM_F_CREATE) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+            outcome => outcome.map(drop),
+        }
     }
 
     /// Sends a request and returns all its responses.
@@ -221,4 +227,35 @@ pub(crate) fn ignore_not_found(outcome: io::Result<()>) -> io::Result<()> {
 
 fn is_no_device(error: &io::Error) -> bool {
     error.raw_os_error() == Some(nix::errno::Errno::ENODEV as i32)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::lab::{Machine, parse};
+
+    /// `RTMGRP_IPV4_IFADDR` and `RTMGRP_IPV6_IFADDR` of rtnetlink(7).
+    const ADDRESS_GROUPS: u32 = 0x10 | 0x100;
+
+    #[test]
+    fn adding_an_address_again_notifies_nobody_as_root() {
+        Machine::new().run(|| {
+            let mut netlink = Netlink::open().unwrap();
+            let subscriber = Socket::new(NETLINK_ROUTE).unwrap();
+            subscriber.bind(&SocketAddr::new(0, ADDRESS_GROUPS)).unwrap();
+
+            for address in ["10.43.0.10", "fd43::a"].map(parse) {
+                netlink.add_address(LOOPBACK, address).unwrap();
+                subscriber.set_nonblocking(false).unwrap();
+                subscriber.recv_from_full().unwrap();
+
+                // A replacement would be announced before the request returns.
+                netlink.add_address(LOOPBACK, address).unwrap();
+                subscriber.set_nonblocking(true).unwrap();
+                let received = subscriber.recv_from_full().map(drop).map_err(|error| error.kind());
+                assert_eq!(received, Err(io::ErrorKind::WouldBlock), "{address}");
+                assert!(netlink.addresses(LOOPBACK).unwrap().contains(&address));
+            }
+        });
+    }
 }
