@@ -111,8 +111,8 @@ impl Engine {
     pub(super) async fn run(self: Arc<Self>, peers: watch::Receiver<Vec<OverlayPeer>>) -> io::Error {
         tokio::select! {
             () = self.clone().accept() => io::Error::other("the endpoint closed"),
-            () = self.clone().sync_peers(peers) => io::Error::other("the membership watch stopped"),
-            never = self.evaluate_paths() => match never {},
+            () = self.clone().sync_peers(peers.clone()) => io::Error::other("the membership watch stopped"),
+            never = self.evaluate_paths(peers) => match never {},
         }
     }
 

@@ -10,6 +10,7 @@ mod outliers;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::time::Duration;
 
 use membership_core::fitness::Fitness;
@@ -19,6 +20,7 @@ use tokio::time::Instant;
 
 use self::meter::Meter;
 use self::outliers::{OutlierDetector, Path};
+use super::OverlayPeer;
 use super::engine::Engine;
 use super::liveness::TICK;
 
@@ -57,8 +59,8 @@ impl FitnessExchange {
 }
 
 impl Engine {
-    /// Evaluates the paths at each tick. Never returns.
-    pub(super) async fn evaluate_paths(&self) -> std::convert::Infallible {
+    /// Evaluates the paths at each tick, while there are any. Never returns.
+    pub(super) async fn evaluate_paths(&self, mut peers: watch::Receiver<Vec<OverlayPeer>>) -> Infallible {
         let mut detector = OutlierDetector::default();
 
         loop {
@@ -83,6 +85,12 @@ impl Engine {
 
             if *self.fitness.quality.borrow() != evaluation.quality {
                 self.fitness.quality.send_replace(evaluation.quality);
+            }
+
+            // Without peers there are no heartbeats either, so each tick would wake the thread for nothing.
+            if slots.is_empty() && *self.fitness.quality.borrow() == PathQuality::default() {
+                // If the sender is gone, the ticks continue.
+                let _ = peers.wait_for(|peers| peers.iter().any(|peer| peer.id != self.me)).await;
             }
         }
     }
