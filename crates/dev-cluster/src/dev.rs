@@ -173,15 +173,16 @@ impl Sandbox {
     pub(crate) fn open(name: &str) -> Result<Self> {
         check_prerequisites(name)?;
         Self::find(name)?.with_context(|| {
-            let alternative = Self::choose_another().map(|advice| format!(", or {advice}")).unwrap_or_default();
+            let choose = |names| format!(", or choose one of {names} with --name");
+            let alternative = Self::list_names().map(choose).unwrap_or_default();
             format!("dev cluster {name:?} not found: create it with `mesh dev up --name {name}`{alternative}")
         })
     }
 
-    /// Returns the advice for a name that matches no sandbox, or `None` if there are none.
-    pub(crate) fn choose_another() -> Option<String> {
+    /// Lists the sandboxes for a message, or returns `None` if there are none.
+    pub(crate) fn list_names() -> Option<String> {
         let names = Self::all().ok().filter(|names| !names.is_empty())?;
-        Some(format!("choose one of {} with --name", names.join(", ")))
+        Some(names.join(", "))
     }
 
     fn find(name: &str) -> Result<Option<Self>> {

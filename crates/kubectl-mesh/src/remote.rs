@@ -56,7 +56,7 @@ impl Remote {
     pub(crate) fn require_chosen(&self) -> Result<()> {
         ensure!(
             !self.is_ambient,
-            "nothing was changed, because this command needs its cluster named: to run it on {}, add --context {:?}",
+            "nothing was changed, because no flag selects the cluster: to run this command on {}, add --context {:?}",
             self.server.url(),
             self.context
         );

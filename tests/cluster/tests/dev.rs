@@ -219,7 +219,7 @@ fn sandbox_survives_node_failures_and_cleans_up() {
         second_down_finishes(&sandbox)?;
         let left = traces(&sandbox.name)?;
         ensure!(left.is_empty(), "{left:#?}");
-        ensure!(sandbox.dev("down")?.contains("no such cluster"), "a second down found leftovers");
+        ensure!(sandbox.dev("down")?.contains("nothing was removed"), "a second down found leftovers");
         Ok(())
     });
 }

@@ -363,8 +363,9 @@ fn down(names: &[String], output: Output) -> Result<()> {
                 lines.push(format!("{name}: {killed} processes killed, all data removed"));
             }
             None => {
-                let advice = Sandbox::choose_another().map(|advice| format!("; {advice}")).unwrap_or_default();
-                lines.push(format!("{name}: no such cluster{advice}"));
+                // No advice: someone who repeats the command and follows it would delete another cluster.
+                let others = Sandbox::list_names().map(|names| format!(" (other clusters: {names})"));
+                lines.push(format!("{name}: no such cluster, so nothing was removed{}", others.unwrap_or_default()));
             }
         }
     }
