@@ -142,9 +142,9 @@ pub(super) fn report(name: &'static str, started: Instant, result: Result<()>) -
 
 /// Returns the machines that the selected scenarios need. The slowest come first, so that none runs alone at the end.
 fn assign(is_selected: impl Fn(&str) -> bool) -> Vec<Machine> {
-    let mut machines = vec![Machine::Shared(SCENARIOS.iter().filter(|scenario| is_selected(scenario.name)).collect())];
+    let shared = SCENARIOS.iter().filter(|scenario| is_selected(scenario.name)).collect();
+    let mut machines = vec![Machine::Shared(shared), Machine::Installer];
     machines.extend(CLUSTER_SCENARIOS.iter().map(Machine::Cluster));
-    machines.push(Machine::Installer);
     machines.extend(HOST_SCENARIOS.iter().map(Machine::Host));
 
     machines.retain(|machine| machine.scenario_names().into_iter().any(&is_selected));
@@ -243,7 +243,7 @@ mod tests {
         };
 
         assert_eq!(assigned(&["selinux", "memory", "nfs"]), [vec!["nfs", "memory"], vec!["selinux"]]);
-        assert_eq!(assigned(&["installer", "compose"]), [["compose"], ["installer"]]);
+        assert_eq!(assigned(&["installer", "compose"]), [["installer"], ["compose"]]);
     }
 
     #[test]
