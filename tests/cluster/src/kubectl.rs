@@ -1,8 +1,8 @@
 //! Runs kubectl with a private home directory.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
-use std::process::Child;
+use std::process::{Child, Stdio};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::{Duration, Instant};
 
@@ -159,12 +159,12 @@ impl Kubectl {
         self.run(arguments, input)?.fails_with(parts)
     }
 
-    /// Starts a long-running kubectl, such as `get -w` or `proxy`.
+    /// Starts a long-running kubectl, such as `get -w`, `proxy` or `exec -i`.
     ///
     /// # Errors
     /// Fails if it does not start.
     pub fn follow(&self, arguments: &str) -> Result<BackgroundKubectl> {
-        let mut child = self.program(arguments).spawn()?;
+        let mut child = self.program(arguments).spawn_with_stdin(Stdio::piped())?;
         let (sender, lines) = sync_channel(LINES);
         let stdout = child.stdout.take().context("stdout is not piped")?;
         std::thread::spawn(move || {
@@ -186,6 +186,15 @@ pub struct BackgroundKubectl {
 }
 
 impl BackgroundKubectl {
+    /// Writes a line to kubectl's standard input.
+    ///
+    /// # Errors
+    /// Fails if kubectl has exited.
+    pub fn send_line(&self, line: &str) -> Result<()> {
+        let mut stdin = self.child.stdin.as_ref().context("stdin is not piped")?;
+        writeln!(stdin, "{line}").context("kubectl has exited")
+    }
+
     /// Waits for a line that contains `part`.
     ///
     /// # Errors

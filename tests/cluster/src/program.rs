@@ -77,8 +77,12 @@ impl Program {
     ///
     /// # Errors
     /// Fails if it does not start.
-    pub fn spawn(mut self) -> Result<Child> {
-        self.command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    pub fn spawn(self) -> Result<Child> {
+        self.spawn_with_stdin(Stdio::null())
+    }
+
+    pub(crate) fn spawn_with_stdin(mut self, stdin: Stdio) -> Result<Child> {
+        self.command.stdin(stdin).stdout(Stdio::piped()).stderr(Stdio::piped());
         let program = PathBuf::from(self.command.get_program());
         self.command.spawn().with_context(|| format!("cannot run {}", program.display()))
     }

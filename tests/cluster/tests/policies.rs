@@ -1,22 +1,20 @@
 //! Tests NetworkPolicies with nine pods on three nodes that call each other under a series of policies.
 //! Spec: <https://kubernetes.io/docs/concepts/services-networking/network-policies/>.
 
+mod prober;
 mod rows;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cluster::{Kubectl, Sandbox, eventually, step};
+use prober::{Addresses, Prober};
 use rows::{PolicyCase, ROWS};
 
 /// The namespaces and the pod names in each. Pods have the label `pod` and namespaces the label `ns`. An unquoted `y`
 /// is a boolean in YAML 1.1.
 const NAMESPACES: [&str; 3] = ["x", "y", "z"];
 const PODS: [&str; 3] = ["a", "b", "c"];
-
-/// The ports that each pod serves.
-const PORTS: [&str; 2] = ["80", "81"];
 
 /// How long it may take for policies to be enforced everywhere and for a full probe to succeed. On a busy machine a
 /// response can time out.
@@ -45,9 +43,6 @@ spec:
     )
 }
 
-/// The pods' addresses, by names such as `xa`.
-type Addresses = BTreeMap<String, String>;
-
 fn start(kubectl: &Kubectl) -> Result<Addresses> {
     let mut objects = String::new();
     for (row, namespace) in NAMESPACES.iter().enumerate() {
@@ -64,43 +59,7 @@ fn start(kubectl: &Kubectl) -> Result<Addresses> {
     Ok(output.lines().filter_map(|line| line.split_once(' ')).map(|(pod, ip)| (pod.into(), ip.into())).collect())
 }
 
-/// Calls these addresses concurrently from a pod, and returns those that responded as `pod:port`.
-fn probe(kubectl: &Kubectl, pod: &str, targets: &[(&String, &String)]) -> Result<Vec<String>> {
-    let (namespace, name) = pod.split_at(1);
-    let one = |name: &str, ip: &str, port: &str| {
-        format!("(timeout 2 wget -q -O - http://{ip}:{port}/ | grep -q served && echo {name}:{port}) & ")
-    };
-    let all = targets.iter().flat_map(|(name, ip)| PORTS.map(|port| one(name, ip, port)));
-    let script = all.collect::<String>();
-    let output = kubectl.prints(&format!("exec -n {namespace} {name} -- sh -c '{script} wait'"), "", &[])?;
-    Ok(output.lines().map(str::to_owned).collect())
-}
-
-/// Returns the pods that can reach `x/a`, then the pods that it can reach, for each port.
-fn connectivity(kubectl: &Kubectl, addresses: &Addresses) -> Result<[String; 4]> {
-    let own = addresses.get_key_value("xa").context("pod x/a has no address")?;
-    let others: Vec<_> = addresses.iter().filter(|(name, _)| *name != "xa").collect();
-    let (reaches, reached) = std::thread::scope(|scope| {
-        let reaches = scope.spawn(|| probe(kubectl, "xa", &others));
-        let probes = others.iter().map(|(name, _)| (name, scope.spawn(|| probe(kubectl, name, &[own]))));
-        let probes: Vec<_> = probes.collect();
-        let mut reached = Vec::new();
-        for (name, source) in probes {
-            let responded = source.join().map_err(|_| anyhow::anyhow!("a probe thread panicked"))??;
-            reached.extend(responded.iter().filter_map(|one| Some(format!("{name}:{}", one.split_once(':')?.1))));
-        }
-        let reaches = reaches.join().map_err(|_| anyhow::anyhow!("a probe thread panicked"))??;
-        anyhow::Ok((reaches, reached))
-    })?;
-    let on = |responded: &[String], port: &str| {
-        let mut names: Vec<_> = responded.iter().filter_map(|one| one.strip_suffix(port)?.strip_suffix(':')).collect();
-        names.sort_unstable();
-        names.join(" ")
-    };
-    Ok([on(&reached, "80"), on(&reached, "81"), on(&reaches, "80"), on(&reaches, "81")])
-}
-
-fn check(kubectl: &Kubectl, addresses: &Addresses, row: &PolicyCase) -> Result<()> {
+fn check(kubectl: &Kubectl, addresses: &Addresses, prober: &Prober, row: &PolicyCase) -> Result<()> {
     let fill =
         |text: &str| addresses.iter().fold(text.to_owned(), |text, (pod, ip)| text.replace(&format!("IP({pod})"), ip));
     kubectl.prints("delete networkpolicies --all -n x --wait=false", "", &[])?;
@@ -110,7 +69,7 @@ fn check(kubectl: &Kubectl, addresses: &Addresses, row: &PolicyCase) -> Result<(
         kubectl.prints("apply -f -", &policy, &["created"])?;
     }
     eventually("the policies are enforced", IN_FORCE, || {
-        let found = connectivity(kubectl, addresses)?;
+        let found = prober.connectivity()?;
         ensure!(found == row.expect, "found {found:?}, expected {:?}", row.expect);
         Ok(())
     })
@@ -192,7 +151,7 @@ spec:
 "#;
 
 /// Checks that Admin and Baseline policies apply before and after the NetworkPolicy of `x`, which admits only `y`.
-fn administrators(kubectl: &Kubectl, addresses: &Addresses) -> Result<()> {
+fn administrators(kubectl: &Kubectl, prober: &Prober) -> Result<()> {
     let cluster = |name: &str, spec: &str| {
         let subject = "subject: { namespaces: { matchLabels: { ns: x } } }";
         let policy = format!(
@@ -207,7 +166,7 @@ fn administrators(kubectl: &Kubectl, addresses: &Addresses) -> Result<()> {
     };
     let found = |expect: [&str; 4]| {
         eventually("the policies are enforced", IN_FORCE, || {
-            let found = connectivity(kubectl, addresses)?;
+            let found = prober.connectivity()?;
             ensure!(found == expect, "found {found:?}, expected {expect:?}");
             Ok(())
         })
@@ -239,12 +198,14 @@ fn network_policies_are_enforced() {
         ensure!(addresses.len() == 9, "{addresses:?}");
         Ok(())
     });
+
+    let prober = Prober::start(&kubectl, &addresses).unwrap();
     for row in ROWS {
-        step(row.name, || check(&kubectl, &addresses, row));
+        step(row.name, || check(&kubectl, &addresses, &prober, row));
     }
     step("a pod is isolated from the moment it starts", || starts_isolated(&kubectl, &addresses));
     step("only pods that may reach kube-dns can resolve names", || names(&kubectl));
-    step("Admin and Baseline policies apply before and after NetworkPolicies", || administrators(&kubectl, &addresses));
+    step("Admin and Baseline policies apply before and after NetworkPolicies", || administrators(&kubectl, &prober));
     step("isolated pods stay ready, because their node can reach them", || {
         let restarted = kubectl.prints("get pods -A -l pod", "", &["1/1"])?;
         ensure!(!restarted.contains("0/1"), "{restarted}");
