@@ -246,9 +246,11 @@ fn count_of_tests(count: usize) -> String {
     if count == 1 { "1 test".to_owned() } else { format!("{count} tests") }
 }
 
-/// Returns the capacity that the weights in `.config/nextest.toml` are charged against: two slots per core.
+/// Returns the capacity that the weights in `.config/nextest.toml` are charged against. Each core gets a cluster, a
+/// test that mostly waits, and half a slot for the CPU-bound tests.
 fn slots() -> usize {
-    2 * std::thread::available_parallelism().map_or(1, usize::from)
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    2 * cores + cores / 2
 }
 
 #[cfg(test)]
