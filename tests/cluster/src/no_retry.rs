@@ -27,10 +27,11 @@ const OBJECT: &str = "/api/v1/namespaces/default/configmaps/strict";
 
 const JSON: &str = "application/json";
 
-/// The error from `kubectl proxy` when GOAWAY arrives after it chose a connection but before it sent the request. The
-/// proxy does not buffer bodies, so it cannot retry even an unsent request (golang/go issue 62450), whereas client-go
-/// can. If the server had processed the request, the retry would fail because the object exists.
-const UNSENT: &str = "cannot rewind body after connection loss";
+/// The errors from `kubectl proxy` when GOAWAY arrives after it chose a connection but before it sent the request. The
+/// second occurs if the request already has a stream, which the last GOAWAY then excludes. The proxy does not buffer
+/// bodies, so it cannot retry even an unsent request (golang/go issue 62450), whereas client-go can. If the server had
+/// processed the request, the retry would fail because the object exists.
+const UNSENT: [&str; 2] = ["cannot rewind body after connection loss", "graceful shutdown GOAWAY] after Request.Body"];
 
 /// The number of failures reported per client. The rest are only counted.
 const REPORTED_FAILURES: usize = 5;
@@ -148,7 +149,11 @@ fn through_client_go(proxy_address: SocketAddr, dir: &str, name: &str, number: u
         _ => ("DELETE", object.as_str(), ""),
     };
     let send = || request(proxy_address, method, path, body.as_bytes(), RESPONSE_LIMIT);
-    let reply = send().and_then(|reply| if reply.text.contains(UNSENT) { send() } else { Ok(reply) })?;
+    let mut reply = send()?;
+    if UNSENT.iter().any(|error| reply.text.contains(error)) {
+        reply = send()?;
+    }
+
     ensure!([200, 201].contains(&reply.code), "{method}: {}", reply.text);
     Ok(())
 }
