@@ -17,7 +17,7 @@ const RESULT: &str = "served:";
 /// The pods' addresses, by names such as `xa`.
 pub(super) type Addresses = BTreeMap<String, String>;
 
-/// Keeps a shell open in each pod. A `kubectl exec` for each call would take half of the scenario's CPU time.
+/// Keeps a shell open in each pod, because starting kubectl and an exec for each probe is expensive.
 pub(super) struct Prober {
     addresses: Addresses,
     shells: BTreeMap<String, BackgroundKubectl>,
