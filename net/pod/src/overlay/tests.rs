@@ -3,6 +3,7 @@
 mod detours;
 mod faults;
 mod flood;
+mod reports;
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
